@@ -14,22 +14,23 @@ from pyswarm.common.version import VERSION
 _PATHS_OF_ALL_RELEASES = ("/_ping", "/version", "/info", "/nodes", "/swarm", "/swarm/unlockkey", "/swarm/unlock")
 
 
+def version_numbers(version: str) -> tuple[int, ...]:
+    """Returns the first three numbers of a version, as a tuple for comparisons."""
+    return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
+
+
 def require_supported_daemon(server: str, host: str, path: str) -> None:
     """Raises CliError if the daemon at ``host`` is too old for a request for ``path``. ``server`` is the daemon's
     ``Server`` header, such as ``pyswarm/0.5.0 (linux)``.
     """
     found = re.match(r"pyswarm/(\d+\.\d+)", server)
-    if found is None or VERSION.startswith(f"{found[1]}.") or path in _PATHS_OF_ALL_RELEASES:
+    if found is None or path in _PATHS_OF_ALL_RELEASES or VERSION.startswith(f"{found[1]}."):
         return
     # Imported here, as commands start faster without the swarm's types.
     from pyswarm.common.compatibility import previous_release
 
-    if _numbers(found[1]) < _numbers(previous_release.VERSION):
+    if version_numbers(found[1]) < version_numbers(previous_release.VERSION):
         raise CliError(
             f"{host} runs pyswarm {found[1]}: upgrade the swarm to {previous_release.VERSION} first. "
             "'pyswarm swarm upgrade' prints the commands for that"
         )
-
-
-def _numbers(release: str) -> list[int]:
-    return [int(number) for number in release.split(".")]

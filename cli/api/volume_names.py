@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from pyswarm.common.volumes.names import on_host
+
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
 
@@ -14,6 +16,11 @@ def display_name(volume: Volume, project: str = "") -> str:
     service is given without the prefix of the ``project``.
     """
     return volume["Pyswarm"].get("DisplayName", "").removeprefix(f"{project}_") or volume["Name"]
+
+
+def volume_ref(volume: Volume) -> str:
+    """Returns a listed volume as commands name it: ``HOST/NAME``."""
+    return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
 
 
 def largest_first(volumes: Iterable[Volume]) -> list[Volume]:

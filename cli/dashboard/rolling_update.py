@@ -9,7 +9,6 @@ from collections.abc import Set
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.tasks.states import (
     has_failed,
@@ -19,7 +18,6 @@ from pyswarm.cli.tasks.states import (
     state_of,
     waits_for,
 )
-from pyswarm.common.services.update_messages import facts_json
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
@@ -41,8 +39,8 @@ def rolling_update(request: PageRequest) -> Any:
         # In this order, a task that is created in between is not taken for an old one.
         tasks = client.listed("tasks", {"service": [service_id]}, **query)
         new = client.listed("tasks", {"service": [service_id], "_up-to-date": ["true"]}, **query)
-    # The page gets the facts of the message also if the gateway is too old to send them.
-    shown = {**status, "Pyswarm": facts_json(update_facts(status))}
+    # The API leaves out the facts of a message that has none.
+    shown = {"Pyswarm": {}, **status}
     return {"Status": shown, **progress(tasks, {task["ID"] for task in new}, status.get("StartedAt"))}
 
 

@@ -4,10 +4,10 @@ not healthy. Pure.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.api.releases import version_numbers as version_numbers
 from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import SSH_LABEL
@@ -28,11 +28,6 @@ CREATED_LABEL = "pyswarm.created-over-ssh"
 _OLDEST_SYSTEMS = {"debian": (12,), "ubuntu": (24, 4)}
 _ARCHITECTURES = ("x86_64", "aarch64")
 _OWN_DAEMON_PATH = "/opt/pyswarm/current/bin/pyswarmd"
-
-
-def version_numbers(version: str) -> tuple[int, ...]:
-    """Returns the first three numbers of a version, as a tuple for comparisons."""
-    return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
 
 
 def is_newer(release: str) -> bool:

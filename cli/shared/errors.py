@@ -1,6 +1,7 @@
 """Errors that end a command, with one line on stderr and an exit code."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from http import HTTPStatus
 
 from pyswarm.common.causes import ErrorCause
@@ -108,3 +109,13 @@ class Detached(Exception):
     """The user has pressed Ctrl-C while the command waited for work that continues without it, such as a backup or
     a rolling update. The command exits with 130, as the result of that work is not known.
     """
+
+
+@contextmanager
+def ignoring_status(*statuses: HTTPStatus) -> Iterator[None]:
+    """Ignores a DaemonError with one of these statuses, such as an answer that there is nothing to remove."""
+    try:
+        yield
+    except DaemonError as exc:
+        if exc.status not in statuses:
+            raise

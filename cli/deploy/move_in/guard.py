@@ -57,9 +57,9 @@ def require_no_other(
     another writer of its data (see ``require_no_writers``). An ordinary update, which starts no further service
     and mounts no new source, is checked only after an interrupted ``--move-in``.
 
-    ``command`` is ``up`` as the user has typed it. Returns a ``MoveInResources`` for the deployment, which has the names
-    of the unused networks that Docker Compose has left behind for the project, and a callback that removes those
-    networks. Only admins get to see those networks.
+    ``command`` is ``up`` as the user has typed it. Returns the deployment's ``MoveInResources``, which has the
+    names of the unused networks that Docker Compose has left behind for the project, and a callback that removes
+    those networks. Only admins get to see those networks.
     """
     running = {service["Spec"]["Name"]: service["Spec"] for service in deployed if not is_stopped(service)}
     in_use = {source for spec in running.values() for source in _mount_sources(spec)}

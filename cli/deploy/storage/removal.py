@@ -18,9 +18,9 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of
-from pyswarm.cli.api.volume_names import largest_first
+from pyswarm.cli.api.volume_names import largest_first, volume_ref
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.storage.trash import as_info, described, must_keep, showing_undo, shown, warn_unless_kept
+from pyswarm.cli.deploy.storage.trash import as_info, described, must_keep, showing_undo, warn_unless_kept
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.shared.pacing import rounds
@@ -95,7 +95,7 @@ def warn_of_unlabelled(client: Client, names: Collection[str]) -> None:
 def _warn_that_they_stay(volumes: Sequence[Volume], reason: str) -> None:
     if not volumes:
         return
-    removal = quoted_command("pyswarm volume rm", *map(shown, largest_first(volumes)))
+    removal = quoted_command("pyswarm volume rm", *map(volume_ref, largest_first(volumes)))
     subject, pronoun = f"Volume {described(volumes[0])}", "it"
     if len(volumes) > 1:
         subject, pronoun = f"Each of {len(volumes)} volumes", "them"
@@ -145,7 +145,7 @@ def remove_volumes(
                 )
             except DaemonError as exc:
                 hint = _force_hint(exc, volume)
-                errors.append(f"Failed to remove volume {shown(volume)}: {exc.prefix}{exc}{hint}")
+                errors.append(f"Failed to remove volume {volume_ref(volume)}: {exc.prefix}{exc}{hint}")
     return errors
 
 

@@ -30,13 +30,8 @@ if TYPE_CHECKING:
 _MAX_NAMED = 50
 
 
-def shown(volume: Volume) -> str:
-    """Returns a listed volume as ``HOST/NAME``."""
-    return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
-
-
 def described(volume: Volume) -> str:
-    """Returns ``shown``, except that an anonymous volume is called by its service and mount."""
+    """Returns ``volume_ref``, except that an anonymous volume is called by its service and mount."""
     return on_host(volume["Pyswarm"]["Hostname"], display_name(volume))
 
 

@@ -3,8 +3,8 @@
 import hashlib
 import json
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from http import HTTPStatus
@@ -18,7 +18,7 @@ from pyswarm.cli.provision.takeover.machine import Api, Machine
 from pyswarm.cli.provision.takeover.record import Attachment, Member, MovedService
 from pyswarm.cli.provision.takeover.rules import parsed
 from pyswarm.cli.provision.takeover.survey import found
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.errors import WrongMembership
@@ -32,16 +32,6 @@ UP_TIMEOUT_S = 300.0
 #: For how long the same tasks must run before their services count as up.
 _STEADY_S = 5.0
 _HELPERS = json.dumps({"label": [HELPER]})
-
-
-@contextmanager
-def unless(*statuses: int) -> Iterator[None]:
-    """Ignores an answer with one of these statuses, which says that there is nothing to do."""
-    try:
-        yield
-    except DaemonError as exc:
-        if exc.status not in statuses:
-            raise
 
 
 def retried(what: str, action: Callable[[], object], timeout_s: float = RETRY_S) -> None:
@@ -140,7 +130,7 @@ def hold_volumes(journal: Journal, services: Iterable[MovedService]) -> None:
             "Labels": {HELPER: "true"},
             "HostConfig": {"NetworkMode": "none", "Mounts": mounts},
         }
-        with unless(HTTPStatus.CONFLICT):
+        with ignoring_status(HTTPStatus.CONFLICT):
             digest = hashlib.sha256(" ".join(names).encode()).hexdigest()
             machine.engine.post("/containers/create", body, name=f"{HELPER}.{digest[:12]}")
 
@@ -150,9 +140,9 @@ def hold_volumes(journal: Journal, services: Iterable[MovedService]) -> None:
 def remove_helpers(machine: Machine) -> None:
     """Removes the helping containers and their image from a host. The volumes stay."""
     for container in machine.engine.get("/containers/json", all="1", filters=_HELPERS):
-        with unless(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+        with ignoring_status(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
             machine.engine.delete(f"/containers/{container['Id']}", force="1")
-    with unless(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+    with ignoring_status(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
         machine.engine.delete(f"/images/{HELPER}", force="1")
 
 

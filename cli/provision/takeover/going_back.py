@@ -29,7 +29,7 @@ from pyswarm.cli.provision.takeover.record import Member, MovedService, ReplicaS
 from pyswarm.cli.provision.takeover.secrets import remove_reader
 from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
 from pyswarm.cli.provision.takeover.taking_over import pause_docker_swarm
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.text import abridged
 
@@ -287,7 +287,7 @@ class GoingBack:
         """Starts the standalone containers that have stopped with their engine."""
         for container_id in self._returning.containers.get(member.id, ()):
             try:
-                with actions.unless(HTTPStatus.NOT_FOUND):
+                with ignoring_status(HTTPStatus.NOT_FOUND):
                     machine.engine.post(f"/containers/{container_id}/start")
             except DaemonError as exc:
                 warn(None, [f"container {container_id[:12]} on {machine.hostname} does not start: {exc}"])

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from http import HTTPStatus
 
 from pyswarm.cli.api.types.specs import FileReference, FileTarget, ServiceSpec
-from pyswarm.cli.provision.takeover.actions import POLL_S, RETRY_S, helper_image, retried, unless
+from pyswarm.cli.provision.takeover.actions import POLL_S, RETRY_S, helper_image, retried
 from pyswarm.cli.provision.takeover.inventory import HELPER
 from pyswarm.cli.provision.takeover.journal import Journal
 from pyswarm.cli.provision.takeover.machine import Api
 from pyswarm.cli.provision.takeover.record import Inventory, MovedFile
-from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.errors import CliError, ignoring_status
 from pyswarm.cli.shared.pacing import rounds
 
 _OWN = json.dumps({"label": [HELPER]})
@@ -69,7 +69,7 @@ def remove_reader(docker: Api) -> None:
     def remove() -> None:
         for kind in ("services", "configs"):
             for own in docker.get(f"/{kind}", filters=_OWN):
-                with unless(HTTPStatus.NOT_FOUND):
+                with ignoring_status(HTTPStatus.NOT_FOUND):
                     docker.delete(f"/{kind}/{own['ID']}")
 
     retried(f"remove the service {HELPER}", remove)

@@ -52,7 +52,7 @@ from pyswarm.cli.provision.takeover.survey import (
     without_empty_volumes,
 )
 from pyswarm.cli.provision.takeover.way_back import summary
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError, ignoring_status
 from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.shared.output import table, warn
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS, references_in
@@ -216,7 +216,7 @@ class TakingOver:
     def _copy(self) -> None:
         journal = self._journal
         swarm, inventory = journal.swarm, journal.inventory
-        with actions.unless(HTTPStatus.NOT_FOUND):
+        with ignoring_status(HTTPStatus.NOT_FOUND):
             swarm.delete("/networks/ingress")  # Docker Swarm's takes its place
         for network in inventory.networks:
             _naming(f"network {network['Name']}", swarm.post, "/networks/create", network)

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from pyswarm.cli.composefile.cluster.braces import is_template
 from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
+from pyswarm.cli.composefile.cluster.scheduling import replicas
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.volume_drivers import uses_host_disk
@@ -22,7 +23,7 @@ def is_spread(service: Config) -> bool:
     """
     deploy = service.get("deploy", {})
     max_per_node: int = deploy.get("placement", {}).get("max_replicas_per_node", 0)
-    return str(deploy.get("mode")).startswith("global") or needs_several_hosts(_replicas(service), max_per_node)
+    return str(deploy.get("mode")).startswith("global") or needs_several_hosts(replicas(service), max_per_node)
 
 
 def group_of(
@@ -38,7 +39,7 @@ def group_of(
     ``mounts`` are the service's mounts as they will be in the swarm, and ``volumes`` has the project's volume
     definitions. ``of_host`` has the bind-mounted host paths of all services.
     """
-    is_single = _replicas(service) <= 1
+    is_single = replicas(service) <= 1
     names: list[str] = []
     has_tmpfs = False
     for mount in mounts:
@@ -56,7 +57,3 @@ def group_of(
         if host_path.service == name and not is_template(host_path.path) and host_path.path not in _SYSTEM_PATHS:
             paths[host_path.path] = paths.get(host_path.path, False) or host_path.has_data
     return ServiceGroup((name,), tuple(dict.fromkeys(names)), paths, bool(names) and not is_single, has_tmpfs)
-
-
-def _replicas(service: Config) -> int:
-    return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))

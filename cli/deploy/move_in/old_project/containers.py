@@ -1,8 +1,8 @@
 """Stops the containers of Docker Compose, makes them run again, or removes them. Each step may be repeated."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor  # noqa: TID251 - the process ends after one command
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
 from typing import Any
@@ -17,7 +17,7 @@ from pyswarm.cli.deploy.move_in.old_project.replacement import (
     replacement_request,
 )
 from pyswarm.cli.deploy.move_in.record import MoveInRecord, OldContainer
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError, ignoring_status
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
 from pyswarm.common.docker.ownership import is_own_network
@@ -154,7 +154,7 @@ class OldProject:
                 if not is_own_network(network["Labels"] or {}):
                     return str(network["Id"])
                 # This is the bridge of the overlay network, which the agent removes only after a while.
-                with _unless_status(HTTPStatus.NOT_FOUND):
+                with ignoring_status(HTTPStatus.NOT_FOUND):
                     self._engine.delete(f"/networks/{network['Id']}")
         return str(self._engine.post("/networks/create", bridge)["Id"])
 
@@ -179,7 +179,7 @@ class OldProject:
             _report(container, "Starting")
             # The engine answers with this status for a container that is paused already.
             ignored_statuses = [HTTPStatus.CONFLICT] if container.was_paused else []
-            with _unless_status(*ignored_statuses):
+            with ignoring_status(*ignored_statuses):
                 self._engine.post(f"/containers/{restored}/start")
                 if container.was_paused:
                     self._engine.post(f"/containers/{restored}/pause")
@@ -197,7 +197,7 @@ class OldProject:
         warns and returns the ID of the old container."""
         image = ""
         for reference in (inspected["Image"], inspected["Config"]["Image"]):
-            with _unless_status(HTTPStatus.NOT_FOUND):
+            with ignoring_status(HTTPStatus.NOT_FOUND):
                 if self._engine.get(f"/images/{reference}/json")["Id"] == inspected["Image"]:
                     image = reference
         if not image:
@@ -209,7 +209,7 @@ class OldProject:
             # Docker Compose gives this name to a container that it is replacing, too.
             self._engine.post(f"/containers/{container.id}/rename", name=f"{container.id[:12]}_{container.name}")
         request = replacement_request(container, inspected, image, self._move.containers)
-        with _unless_status(HTTPStatus.CONFLICT):
+        with ignoring_status(HTTPStatus.CONFLICT):
             self._engine.post("/containers/create", request, name=container.name)
         return container.name
 
@@ -218,7 +218,7 @@ class OldProject:
         stay.
         """
         for container in self._move.containers:
-            with _unless_status(HTTPStatus.NOT_FOUND):
+            with ignoring_status(HTTPStatus.NOT_FOUND):
                 self._engine.delete(f"/containers/{container.id}", v="0", force="1")
                 _report(container, "Removed")
 
@@ -263,13 +263,3 @@ def _in_start_order(project: Project, containers: Sequence[OldContainer]) -> lis
 
 def _report(container: OldContainer, progress: str) -> None:
     note(f" Container {container.name} {progress} ")
-
-
-@contextmanager
-def _unless_status(*statuses: HTTPStatus) -> Iterator[None]:
-    """Ignores the engine's errors with these statuses."""
-    try:
-        yield
-    except DaemonError as exc:
-        if exc.status not in statuses:
-            raise

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
@@ -17,7 +18,7 @@ from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, requested
 from pyswarm.cli.deploy.move_in.old_project.bridges import require_replaceable
 from pyswarm.cli.deploy.move_in.plan.images import Pin, choose_pin, name_images, spread_image, with_pins
 from pyswarm.cli.deploy.move_in.survey.find import FoundProject
-from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache, volume_ref
+from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.common.command_lines import quoted_command

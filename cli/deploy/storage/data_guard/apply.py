@@ -15,8 +15,8 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume
-from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit

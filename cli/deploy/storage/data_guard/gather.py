@@ -9,10 +9,11 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.storage.data_guard.decide import needs_deployed_image, needs_new_image, needs_running_image
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice, ImageVolume, ProjectFacts, ServiceFacts
-from pyswarm.cli.deploy.storage.data_guard.image_data import recorded, volume_ref
+from pyswarm.cli.deploy.storage.data_guard.image_data import recorded
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, container_paths, image_paths
 from pyswarm.common.docker.image_volumes import RemountedVolume
 from pyswarm.common.docker.labels import STACK_LABEL

@@ -21,6 +21,7 @@ import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import container_of, mounts_of, of_source, written_mounts
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
@@ -29,7 +30,6 @@ from pyswarm.common.docker.image_volumes import moved_volumes, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.types.volume import ImageMount
-from pyswarm.common.volumes.names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -204,8 +204,3 @@ def is_cache(spec: ServiceSpec) -> bool:
 
 def _is_of_stack(volume: Volume, spec: ServiceSpec) -> bool:
     return bool((volume["Labels"] or {}).get(STACK_LABEL) == spec["Labels"][STACK_LABEL])
-
-
-def volume_ref(volume: Volume) -> str:
-    """Returns a volume's name as commands take it: ``HOST/NAME``, or ``HOST:/PATH`` for a recorded path."""
-    return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.deploy.stack.service_request import image_of
 from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts
-from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import mounts_of, of_source, written_mounts
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import option, quoted_command

@@ -18,12 +18,9 @@ from support.programs import run
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history import lock
 from pyswarm.cli.deploy.history.record import Recorder
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains.labels import protection_of
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.control.projects import locks
 from pyswarm.manager.tasks.deployments import loop
@@ -204,13 +201,7 @@ async def test_added_services_go_and_removed_ones_return_with_their_ports(swarm:
     assert (await states(swarm))[3] == "healthy"
 
 
-def upgrade_nodes(tx: Transaction) -> None:
-    for node in list(tx.view.nodes.values()):
-        tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
-
-
 async def test_a_domain_returns_to_its_former_service_with_its_protection(swarm: ComposeSwarm) -> None:
-    await swarm.store.update(upgrade_nodes)
     domain = {"pyswarm.domain": "app.test", "pyswarm.domain.port": "80"}
     allowed = {"pyswarm.domain.allow": "10.1.0.0/16"}
     await up(swarm, {"web": service(labels=domain), "api": service()})
@@ -220,7 +211,6 @@ async def test_a_domain_returns_to_its_former_service_with_its_protection(swarm:
 
 
 async def test_mounts_of_data_and_protection_stay(swarm: ComposeSwarm) -> None:
-    await swarm.store.update(upgrade_nodes)
     domain = {"pyswarm.domain": "app.test", "pyswarm.domain.port": "80"}
     labels = {**domain, "pyswarm.domain.allow": "10.0.0.0/8"}
     await up(swarm, {"web": service(volumes=["old:/data"], labels=labels)}, **VOLUMES)

@@ -6,14 +6,10 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from msgspec.structs import replace
 from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.raft_cluster import eventually
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HAS_SIDECARS_LABEL
-from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.monitoring.status.services import examine
 
 WEB: dict[str, Any] = {"image": "web", "pull_policy": "never", "deploy": {"update_config": {"monitor": "50ms"}}}
@@ -25,12 +21,6 @@ NOWHERE = {"constraints": ["node.labels.zone == none"]}
 @pytest.fixture
 async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
     async with compose_swarm(tmp_path, monkeypatch) as swarm:
-
-        def upgrade(tx: Transaction) -> None:
-            for node in list(tx.view.nodes.values()):
-                tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
-
-        await swarm.store.update(upgrade)
         yield swarm
 
 

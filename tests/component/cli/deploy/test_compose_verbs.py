@@ -8,17 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.raft_cluster import eventually
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.digests import FailedLookup, ImageResolver
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.monitoring.status.services import examine, service_problem
 from pyswarm.manager.tasks.orchestrator.follower import VersionFollower
@@ -351,13 +347,9 @@ async def test_users_act_only_on_their_own_stacks(swarm: ComposeSwarm) -> None:
 
 
 async def test_a_long_name_is_deployed(swarm: ComposeSwarm) -> None:
-    def upgrade(tx: Transaction) -> None:
-        for node in list(tx.view.nodes.values()):
-            tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
 
     key = "w" * 63
     swarm.write({"db": service(), key: service(depends_on=["db"])})
-    await swarm.store.update(upgrade)
     await swarm.compose("up")
     assert await swarm.compose("ps", "--format", "{{.Service}}", key) == f"{key}\n"
     assert UP_TO_DATE in await swarm.compose("up")

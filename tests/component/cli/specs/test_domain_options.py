@@ -14,12 +14,9 @@ from support.htpasswd import BCRYPT
 
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import DomainOptions, DomainTarget
 from pyswarm.common.types.domain_status import ListeningPort
-from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 
 pytestmark = pytest.mark.slow
@@ -32,14 +29,7 @@ UPDATE = ("service", "update", "app_web")
 async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
     monkeypatch.setattr("pyswarm.cli.tasks.progress.convergence._POLL_S", 0.02)
     async with compose_swarm(tmp_path, monkeypatch) as swarm:
-        await swarm.store.update(report_release)
         yield swarm
-
-
-def report_release(tx: Transaction) -> None:
-    """Domains are refused until every node has said that it knows them."""
-    for node in list(tx.view.nodes.values()):
-        tx.update(replace(node, description=with_format(node.description, NEWEST_FORMAT)))
 
 
 def routed(swarm: ComposeSwarm) -> tuple[list[str], int]:
