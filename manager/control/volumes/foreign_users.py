@@ -6,7 +6,6 @@ from pyswarm.common.errors import VolumeInUse
 from pyswarm.common.text import excerpt
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan
 from pyswarm.proto.queries import FOREIGN_USE
 
@@ -18,9 +17,8 @@ async def require_no_foreign_user(queries: QueryBroker, plans: Iterable[Replacem
     names: dict[str, list[str]] = {}
     hostnames = {}
     for plan in plans:
-        if reports_foreign_use(plan.node):
-            names.setdefault(plan.node.id, []).extend({plan.volume.spec.name, plan.location})
-            hostnames[plan.node.id] = plan.node.display_name
+        names.setdefault(plan.node.id, []).extend({plan.volume.spec.name, plan.location})
+        hostnames[plan.node.id] = plan.node.display_name
     answers = await queries.ask_all(FOREIGN_USE, names)
     for node_id, uses in answers.replies.items():
         for name in names[node_id]:

@@ -23,7 +23,6 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.dataset import is_gone
-from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent
 from pyswarm.proto.queries import FOREIGN_USE, KEEPER_FAULT, LIST_VOLUMES, NETWORK_PATHS
@@ -125,7 +124,7 @@ class NodeObserver:
         view = self._store.view
         requests: dict[str, list[str]] = {}
         for volume, copy in outdated_copies(view):
-            if not is_gone(view, copy.node_id) and reports_foreign_use(view.nodes.find(copy.node_id)):
+            if not is_gone(view, copy.node_id):
                 requests.setdefault(copy.node_id, []).append(volume.spec.name)
         return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
 

@@ -22,10 +22,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types import Node, Service, Volume
+from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import release_volume
@@ -58,11 +56,6 @@ class NodeData(NamedTuple):
 
     node_id: str
     volume: Volume
-
-
-def reports_foreign_use(node: Node) -> bool:
-    """Returns whether the node's release can report which containers outside the swarm use its volumes."""
-    return reported_format(node.description) >= previous_release.FORMAT
 
 
 def unmounted_data(view: View) -> list[NodeData]:

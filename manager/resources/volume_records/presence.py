@@ -238,7 +238,7 @@ async def ask_about_paths(
     """Asks these nodes about the state of the host paths, such as whether each exists. Returns the answers by the
     ``volume_id`` of node and path.
 
-    Nodes whose agents do not report or that do not answer are left out.
+    Nodes whose agents do not report, or have never reported, and nodes that do not answer are left out.
     """
     requests = {}
     for node in view.nodes.values():

@@ -6,11 +6,14 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.managers import eventually
 from support.repository import ROOT
+from support.shorthand_client import ShorthandClient
 from support.state_objects import add
 from support.store import local_store
 from support.stored_data import PASSPHRASE
 from support.virtual_clock import VirtualClock
+from support.whole_manager import whole_manager
 
 from pyswarm.agent.tasks.db import PutTask, TaskDB, TaskJournal, TaskRecord
 from pyswarm.common.backups.swarm_file import decode_backup
@@ -62,6 +65,18 @@ async def test_the_backup_of_each_release_is_converted_once(archive: Path, tmp_p
     applied = store.view.applied
     await Conversion(store, clock).before_loops()
     assert store.view.applied == applied
+
+
+async def test_a_swarms_only_manager_converts(tmp_path: Path) -> None:
+    async with whole_manager(tmp_path) as manager:
+        assert not manager.cluster.has_marked_copies
+        client = ShorthandClient(manager.identity, manager.addr)
+
+        async def is_converted() -> bool:
+            return (await client.get_cluster()).has_marked_copies
+
+        await eventually(is_converted, "the leader converts")
+        await client.close()
 
 
 async def test_more_tasks_than_fit_one_transaction_get_their_causes() -> None:

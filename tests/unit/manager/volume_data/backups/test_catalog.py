@@ -25,6 +25,7 @@ from pyswarm.common.types.backup_store import BackupStore, BackupStores, Reposit
 from pyswarm.common.types.operation import OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.consensus.state.entry import Stored
+from pyswarm.manager.conversion import Conversion
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.verifying import damage
@@ -76,6 +77,7 @@ class Stores:
         store, _ = local_store(SystemClock())
         stores = BackupStores(recovery_key=KEY, stores=(BackupStore(name="offsite"),))
         await add(store, Cluster(id="c", backup_stores=stores), *objects)
+        await Conversion(store, SystemClock()).before_loops()
         self.catalog = BackupCatalog(store, SystemClock(), self.send)
         running = asyncio.create_task(self.catalog.run())
         try:
