@@ -17,11 +17,16 @@ VERSIONS = sorted(
 )
 
 
+def archive_of(version: str) -> Path:
+    """Returns the archive with a manager's ``raft/``, ``swarm.backup``, ``tasks.db`` and ``contents.json``."""
+    return _GOLDEN / f"release_{version}.tar.gz"
+
+
 @cache
 def recorded_store(version: str) -> Machine:
     """Returns a release's store after the last entry of its journal. Callers must not change the store."""
     with tempfile.TemporaryDirectory() as directory:
-        subprocess.run(["tar", "-x", "-C", directory, "-f", _GOLDEN / f"release_{version}.tar.gz"], check=True)
+        subprocess.run(["tar", "-x", "-C", directory, "-f", archive_of(version)], check=True)
         log = read_log(Path(directory, "raft"))
     assert log.state is not None
     machine = Machine()

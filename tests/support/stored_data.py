@@ -1,6 +1,6 @@
 """Reads everything that a host has stored into plain JSON.
 
-Earlier releases run this file as a script, so it imports only what they have too.
+The previous release runs this file as a script, so it imports only what that release has too.
 """
 
 import json
@@ -11,16 +11,10 @@ from typing import Any
 import msgspec
 
 from pyswarm.agent.tasks.db import TaskDB
+from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.security.encrypted_backup import decrypt_backup
-
-try:
-    from pyswarm.common.backups.swarm_file import decode_backup
-    from pyswarm.manager.consensus.raft.saved import read_log
-    from pyswarm.manager.consensus.state.machine import Machine
-except ModuleNotFoundError:  # release 0.4
-    from pyswarm.common.backup_file import decode_backup
-    from pyswarm.manager.store.raft.saved import read_log
-    from pyswarm.manager.store.state.machine import Machine
+from pyswarm.manager.consensus.raft.saved import read_log
+from pyswarm.manager.consensus.state.machine import Machine
 
 PASSPHRASE = "only for tests"
 

@@ -1,22 +1,26 @@
 """Backups of a swarm's log, and managers on other hosts that are restored from them."""
 
 import socket
+import tarfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
+from fuzz.recorded import VERSIONS, archive_of
 from msgspec.structs import replace
 from support.raft_cluster import Network as RaftNetwork
 from support.raft_cluster import Sender, eventually
 from support.state_objects import add, service
 from support.store import local_store
+from support.stored_data import PASSPHRASE
 
 from pyswarm.agent.engine import ContainerInfo
 from pyswarm.common.backups.swarm_file import SwarmBackupFile, decode_backup, encode_backup
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.security.encrypted_backup import decrypt_backup
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeRole, NodeState, VolumeInfo
 from pyswarm.common.types import Volume as KeptVolume
 from pyswarm.common.types.backup import Backup as VolumeBackup
@@ -103,6 +107,38 @@ async def test_a_restored_swarm_goes_on_with_a_new_manager(
     assert (identity.node_id, identity.role, identity.cluster_id) == (me.node_id, "manager", cluster.id)
     async with manager(folders, me, order.id) as (store, _):
         assert {each.spec.name for each in store.view.services.values()} == {"web", "later"}
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+async def test_the_recorded_backup_of_each_release_is_restored(version: str, tmp_path: Path) -> None:
+    with tarfile.open(archive_of(version)) as archive:
+        file = archive.extractfile("./swarm.backup")
+        assert file is not None
+        await check_restore(file.read(), tmp_path)
+
+
+async def test_a_backup_in_the_first_format_is_restored(tmp_path: Path) -> None:
+    """Release 0.1 made no backups. A leader of 0.2 has made this one while the other manager ran 0.1."""
+    await check_restore((Path(__file__).parents[3] / "golden" / "format_1.backup").read_bytes(), tmp_path)
+
+
+async def check_restore(content: bytes, tmp_path: Path) -> None:
+    """Asserts that a new manager has the services and secrets of an encrypted backup, and stores changes."""
+    backup = decode_backup(decrypt_backup(content, PASSPHRASE, "swarm.backup"))
+    view, cluster = state_of(backup, CLOCK)
+    me, _, order = await restored_node(cluster, None, ADDR, LISTEN, H1)
+    folders = Folders(str(tmp_path / "new"), str(tmp_path / "new-run"))
+    write_manager(folders, backup, me, order, Keyring(folders.raft, Disk()))
+    async with manager(folders, me, order.id) as (store, _):
+        await carry_out(store, folders.rescue_order, me.node_id, me.manager_addr)
+        await add(store, service("s2", "later"))
+    async with manager(folders, me, order.id) as (store, _):
+        assert [node.id for node in store.view.nodes.managers()] == [me.node_id]
+        specs = {found.id: found.spec for found in view.services.values()}
+        assert specs
+        assert {found.id: found.spec for found in store.view.services.values() if found.id != "s2"} == specs
+        assert list(store.view.secrets.values()) == list(view.secrets.values())
+        assert store.view.services.get("s2") is not None
 
 
 async def test_a_swarm_is_not_restored_while_a_manager_answers(saved: tuple[Folders, SwarmBackupFile]) -> None:
