@@ -10,7 +10,7 @@ unexport PYTHONDONTWRITEBYTECODE
 WORKERS ?= 4
 # The groups of deploy/setup.sh that the tests of `test-e2e` need, and those that any test may need.
 E2E_GROUPS := browser debian vagrant wg
-LONG_GROUPS := $(E2E_GROUPS) dnsmasq emulator psql
+LONG_GROUPS := $(E2E_GROUPS) dnsmasq emulator pipx psql
 # `make test` must not even import these files, because some of them import libraries that it does not install.
 E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
@@ -100,9 +100,9 @@ test-long: ## Run the parts that are due of all that `test` and `test-e2e` leave
 test-long-status: venv ## List the parts of `test-long`, and the commit at which each last passed
 	@$(PY) tests/long/run.py --list
 
-test-upgrade: ## Upgrade hosts of each earlier release, one after the other and under load
-	@deploy/setup.sh debian
-	@$(PY) tests/upgrade/run.py $(FROM)
+test-upgrade: ## Upgrade swarms of the previous release under load, and an older swarm through that release
+	@deploy/setup.sh debian pipx
+	@$(PY) tests/upgrade/run.py $(ONLY)
 
 test-systemd: ## Test the Vagrant lab's installation, a reboot and the removal of pyswarm on hosts with systemd
 	@deploy/setup.sh debian

@@ -23,7 +23,7 @@ from support import conda_forge  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
 from support.lab import Lab  # noqa: E402
 from support.laptop import Laptop, ssh_access  # noqa: E402
-from upgrade.releases import RELEASES  # noqa: E402
+from upgrade.releases import PREVIOUS  # noqa: E402
 
 PEER = "Docker Compose"
 #: A round's figure is the median of so many runs.
@@ -74,7 +74,7 @@ def start_swarm(cleanup: ExitStack, version: str, file: Path) -> dict[str, Up]:
     if version == THIS_CHECKOUT:
         prefix, label, client = "bup", f"pyswarm {RELEASE}", str(Path(sys.executable).with_name("pyswarm"))
     else:
-        prefix, label, client = "bupo", f"pyswarm {version}", RELEASES[version].program("pyswarm")
+        prefix, label, client = "bupo", f"pyswarm {version}", PREVIOUS.program("pyswarm")
     with daemons_of(version):
         cluster = cleanup.enter_context(Cluster.on_a_new_lab(prefix, hosts=1, managers=1))
     laptop, socket = Laptop(cluster.lab, file.with_name(prefix)), cluster.socket("h1")
@@ -112,7 +112,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--services", type=int, default=20, help="of the project [20]")
     parser.add_argument("--repeat", type=int, default=3, help="rounds [3]")
-    parser.add_argument("--beside", choices=RELEASES, help="measure this earlier release too")
+    parser.add_argument("--beside", choices=[PREVIOUS.version], help="measure the previous release too")
     args = parser.parse_args()
     if min(args.services, args.repeat) < 1:
         parser.error("the services and the rounds must be at least 1")

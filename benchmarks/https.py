@@ -25,7 +25,7 @@ from storebench.run import parser_for, reporting  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
 from support.env import require_binary  # noqa: E402
 from support.haproxy_releases import haproxy_on_path  # noqa: E402
-from upgrade.releases import RELEASES  # noqa: E402
+from upgrade.releases import PREVIOUS  # noqa: E402
 
 PARTS: dict[str, Callable[[Rig], list[Comparison]]] = {
     "requests": bench_requests,
@@ -47,9 +47,9 @@ def main() -> None:
     )
     parser.add_argument(
         "--release",
-        choices=RELEASES,
+        choices=[PREVIOUS.version],
         default=THIS_CHECKOUT,
-        help="measure this earlier release of pyswarm instead",
+        help="measure the previous release instead",
     )
     args = parser.parse_args()
     if args.repeat < 1:

@@ -1,4 +1,4 @@
-"""Measures services in this checkout, in Docker Swarm and in earlier releases, on real engines and in one run.
+"""Measures services in this checkout, in Docker Swarm and in the previous release, on real engines and in one run.
 
 Only one cluster runs on the machine at a time, and each round recreates the cluster. Timings on shared machines
 are noisy, so compare the ratios of the medians.

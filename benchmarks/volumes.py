@@ -20,7 +20,7 @@ from storebench.figures import log, rss_mib, some_of  # noqa: E402
 from storebench.releases import THIS_CHECKOUT, daemons_of  # noqa: E402
 from storebench.run import parser_for, reporting  # noqa: E402
 from support.cluster import Cluster  # noqa: E402
-from upgrade.releases import RELEASES  # noqa: E402
+from upgrade.releases import PREVIOUS  # noqa: E402
 from volumebench.backups import bench_backup  # noqa: E402
 from volumebench.changes import bench_bytes  # noqa: E402
 from volumebench.database import KINDS, bench_downtime, bench_pgbench  # noqa: E402
@@ -71,7 +71,7 @@ def main() -> None:
         "--files", type=int, nargs="+", default=[10_000, 100_000], help="of each library of 'hourly' %(default)s"
     )
     parser.add_argument("--file-bytes", type=int, default=50_000, help="of each of these files [50000]")
-    parser.add_argument("--beside", choices=RELEASES, help="measure this earlier release too, afterwards")
+    parser.add_argument("--beside", choices=[PREVIOUS.version], help="measure the previous release too")
     args = parser.parse_args()
     if min(args.size_mib, args.repeat, args.volumes - 1) < 1:
         parser.error("the size and the rounds must be at least 1, and the volumes at least 2")

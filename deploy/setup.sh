@@ -29,6 +29,7 @@ declare -A groups=(
   [iperf]=iperf3
   [libvirt]='vagrant-libvirt libvirt-daemon:libvirtd libvirt-daemon-driver-qemu dnsmasq-base libfaketime'
   [nginx]='nginx nghttp2-client:h2load'
+  [pipx]=pipx
   [psql]=postgresql-client:psql
   [vagrant]=vagrant
   [wg]=wireguard-tools:wg

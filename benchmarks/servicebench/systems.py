@@ -10,15 +10,15 @@ from storebench.releases import THIS_CHECKOUT, daemons_of
 from support.cluster import Cluster
 from support.docker_swarm import DockerSwarm
 from support.lab import Lab
-from upgrade.releases import RELEASES
+from upgrade.releases import PREVIOUS
 
 from servicebench.operations import create_service, make_network, remove_service
 
 MANAGERS = 3
 #: This checkout with encrypted networks. No other system encrypts.
 ENCRYPTED = "encrypted"
-#: The systems that can be measured: this checkout, Docker Swarm, and earlier releases.
-SYSTEMS = ("pyswarm", "swarm", ENCRYPTED, "0.4", "0.5", "0.6", "0.7", "0.8")
+#: The systems that can be measured: this checkout, Docker Swarm, and the previous release.
+SYSTEMS = ("pyswarm", "swarm", ENCRYPTED, PREVIOUS.version)
 _ENGINE_OPTIONS = ("--engine", "26", "--stock")
 _STARTED_AT_ONCE = 6
 
@@ -56,7 +56,7 @@ def cluster_of(system: str, hosts: int) -> Iterator[Cluster]:
     managers = min(hosts, MANAGERS)
     with Lab("bserv") as lab:
         lab.down()
-        with daemons_of(system if system in RELEASES else THIS_CHECKOUT):
+        with daemons_of(system if system == PREVIOUS.version else THIS_CHECKOUT):
             for count in (*range(_STARTED_AT_ONCE, hosts, _STARTED_AT_ONCE), hosts):
                 lab.up(count, *_ENGINE_OPTIONS, engines_only=system == "swarm")
         if system == "swarm":

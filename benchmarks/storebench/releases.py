@@ -1,4 +1,4 @@
-"""Lets a benchmark measure an earlier release of pyswarm, instead of this checkout or beside it."""
+"""Lets a benchmark measure the previous release of pyswarm, instead of this checkout or beside it."""
 
 import compileall
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from lab.names import REPOSITORY
-from upgrade.releases import RELEASES
+from upgrade.releases import PREVIOUS
 
 THIS_CHECKOUT = "this checkout"
 _PACKAGES = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay", "proto")
@@ -14,16 +14,17 @@ _PACKAGES = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay"
 
 @contextmanager
 def daemons_of(version: str) -> Iterator[None]:
-    """Makes the labs inside the block start the daemons of a release, which is installed if necessary, or those of
-    ``THIS_CHECKOUT``. The client is always that of this checkout.
+    """Makes the labs inside the block start the daemons of the previous release, which is installed if
+    necessary, or those of ``THIS_CHECKOUT``. The client is always that of this checkout.
     """
     if version == THIS_CHECKOUT:
         _compile(REPOSITORY)
         yield
         return
-    RELEASES[version].install()
-    _compile(RELEASES[version].directory)
-    with RELEASES[version].daemons():
+    assert version == PREVIOUS.version, version
+    PREVIOUS.install()
+    _compile(PREVIOUS.directory)
+    with PREVIOUS.daemons():
         yield
 
 

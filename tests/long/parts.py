@@ -30,7 +30,9 @@ PATTERNS = {
 }
 #: The parts that are programs of their own.
 PROGRAMS = {
-    "upgrade": [sys.executable, "tests/upgrade/run.py"],
+    "upgrade": [sys.executable, "tests/upgrade/run.py", "three-managers", "one-manager"],
+    "upgrade-data": [sys.executable, "tests/upgrade/run.py", "volumes", "older-volumes", "restores"],
+    "upgrade-older": [sys.executable, "tests/upgrade/run.py", "older-swarm"],
     "systemd": [sys.executable, "tests/systemd/run.py"],
     "ssh": [sys.executable, "tests/systemd/over_ssh.py"],
     "takeover": [sys.executable, "tests/systemd/takeover.py", "--engine=26", "--kill"],

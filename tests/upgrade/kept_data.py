@@ -1,4 +1,4 @@
-"""What hosts keep since release 0.3: a volume with a size, its standby, its backup, and a domain's certificate."""
+"""What has to outlast an upgrade: a volume with a size, its standby, its backup, and a domain's certificate."""
 
 import json
 import time
@@ -6,19 +6,18 @@ import time
 from support.env import wait_until
 from support.lab import Lab
 
-FIRST_FORMAT = 3
 _LIMIT_S = 120.0
 _NAME = "ledger"
 _DOMAIN = "ledger.test"
 
 
 class KeptData:
-    """Made on hosts of the earlier release, among which the volume and its standby stay."""
+    """Data on the hosts of the previous release, which are all hosts but ``new_host``."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, new_host: str) -> None:
         self._lab = lab
         mount = f"source={_NAME},target=/data,volume-opt=size=300M,volume-opt=standby=1"
-        placed = ("--constraint", "node.role==manager", "--stop-grace-period", "1s", "--domain", _DOMAIN)
+        placed = ("--constraint", f"node.hostname!={new_host}", "--stop-grace-period", "1s", "--domain", _DOMAIN)
         server = ("busybox", "httpd", "-f", "-h", "/data")
         self._pyswarm("service", "create", "-q", "--name", _NAME, "--mount", mount, *placed, *server)
         self._write("backed up")

@@ -1,4 +1,4 @@
-"""Makes a copy of data in each state that release 0.6 knows, with that release's own client.
+"""Makes a copy of data in each state, with an earlier release's own client.
 
 The swarm needs the manager h1 and the workers h2 and h3. Each copy has one file, ``row``, that tells which it is.
 """
@@ -14,7 +14,6 @@ from support import conda_forge
 from support.env import wait_until
 from support.lab import Lab
 
-FIRST_FORMAT = 6
 LIMIT_S = 180.0
 #: The host on which the data ends up, and the host that is lost and returns with unsent data.
 SERVER, RETURNED = "h2", "h3"

@@ -1,4 +1,4 @@
-"""``record.py VERSION [--managers]``: runs a release, and saves a manager's data as
+"""``record.py [--managers]``: runs the previous release, and saves a manager's data as
 ``tests/golden/release_VERSION.tar.gz``.
 
 That is the data of a swarm's only manager, which up to release 0.9 records no format and stores no causes. With
@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
 import old_volumes  # noqa: E402
-from releases import RELEASES, Release  # noqa: E402
+from releases import PREVIOUS, Release  # noqa: E402
 from support import conda_forge, stored_data  # noqa: E402
 from support.bind import KEY, ZONE, bind  # noqa: E402
 from support.lab import Lab  # noqa: E402
@@ -231,12 +231,10 @@ def record(release: Release, work: Path, *, has_managers: bool) -> None:
             join_as_manager = run("pyswarm swarm join-token manager").splitlines()[2].strip()
             for host in MANAGERS:
                 run(f"{join_as_manager} --availability drain", host)
-        for number, script in COMMANDS_OF_FORMAT.items():
-            if number <= release.format:
-                run(script)
-        if release.format >= old_volumes.FIRST_FORMAT:
-            run(join, "h3")
-            old_volumes.make_old_volumes(lab, release)
+        for script in COMMANDS_OF_FORMAT.values():
+            run(script)
+        run(join, "h3")
+        old_volumes.make_old_volumes(lab, release)
         run(BACKUP)
         lab.kill("h1", "daemon", "TERM")
         stored = lab.datadir / "h1" / "pyswarm"
@@ -248,12 +246,11 @@ def record(release: Release, work: Path, *, has_managers: bool) -> None:
 
 
 def main() -> None:
-    """Records the release that the arguments name."""
+    """Records the previous release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("version", choices=RELEASES)
     parser.add_argument("--managers", action="store_true", help="record a swarm with three managers")
     options = parser.parse_args()
-    release = RELEASES[options.version]
+    release = PREVIOUS
     release.install()
     name = f"release_{release.version}_managers" if options.managers else f"release_{release.version}"
     with tempfile.TemporaryDirectory() as work:

@@ -1,4 +1,4 @@
-"""The earlier releases. Each is installed from this clone's history, with a Python environment of its own."""
+"""Earlier releases. Each is installed from this clone's history, with a Python environment of its own."""
 
 import os
 import shutil
@@ -53,17 +53,7 @@ class Release:
             del os.environ["PYSWARM_LAB_DAEMON"]
 
 
-RELEASES = {
-    release.version: release
-    for release in (
-        Release("0.1", "a93a4be", 1),
-        Release("0.2", "6417bb25", 2),
-        Release("0.3", "49c65a0d", 3),
-        Release("0.4", "9ef7cb9a", 4),
-        Release("0.5", "0b206c9c", 5),
-        Release("0.6", "0a5c05cb", 6),
-        Release("0.7", "144f6ed7", 7),
-        Release("0.8", "e97f6efc", 8),
-        Release("0.9", "5542d402", 9),
-    )
-}
+#: The only release with which this one shares a swarm.
+PREVIOUS = Release("0.9", "5542d402", 9)
+#: The releases that tests install. Swarms of the older ones are upgraded through the previous release.
+RELEASES = {"0.5": Release("0.5", "0b206c9c", 5), "0.6": Release("0.6", "0a5c05cb", 6), PREVIOUS.version: PREVIOUS}

@@ -1,24 +1,24 @@
-"""``make test-upgrade``: three managers of an earlier release are upgraded one after the other, while a service
-there answers requests without a break; meanwhile one goes back to the earlier release. Workers of both releases
-learn of each new service, whatever the managers are. From release 0.6 on, ``volumes.py`` follows on a second lab.
+"""``make test-upgrade``: a swarm of the previous release is upgraded one host after the other, while a service
+there answers requests without a break. Meanwhile a host goes back to the previous release, and workers of both
+releases learn of each new service.
 
-The arguments are the releases to upgrade from; without any, all are. It needs a quiet machine: a host's tasks are
+The arguments choose among the ``SCENARIOS``; without any, all run. It needs a quiet machine: a host's tasks are
 replaced if its daemon is down for 15 s.
 """
 
+import subprocess
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
-import old_addresses  # noqa: E402
-import old_volumes  # noqa: E402
-from kept_data import FIRST_FORMAT, KeptData  # noqa: E402
-from large_data import upgrade_large_data  # noqa: E402
-from releases import RELEASES, Release  # noqa: E402
+from kept_data import KeptData  # noqa: E402
+from releases import PREVIOUS, RELEASES  # noqa: E402
+from restores import restore_backups  # noqa: E402
 from support.env import wait_until  # noqa: E402
 from support.lab import Lab  # noqa: E402
 from support.requester import Requester  # noqa: E402
@@ -26,12 +26,9 @@ from support.steps import step  # noqa: E402
 from volumes import upgrade_volumes  # noqa: E402
 
 from pyswarm.common.backups.swarm_file import decode_backup  # noqa: E402
-from pyswarm.common.compatibility import features  # noqa: E402
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT  # noqa: E402
 from pyswarm.manager.consensus.state.entry import schema_of  # noqa: E402
 
-HOSTS = ("h1", "h2", "h3")
-OLD_WORKER, NEW_WORKER = WORKERS = "h4", "h5"
 LIMIT_S = 60.0
 #: A lookup waits this long for a daemon that restarts, as docs/reference/failures.md states.
 LOOKUP_TIMEOUT_S = 8
@@ -44,8 +41,6 @@ while usleep 100000; do
   elif [ $(($(date +%s) - began)) -ge {LOOKUP_TIMEOUT_S} ]; then echo timed-out
   else echo failed; fi
 done"""
-#: Features that are first stored in each format. Managers that do not read it yet refuse them.
-NEW_IN_FORMAT = {2: ("pyswarm", "config", "create", "--template-driver", "golang", "new", "/etc/hostname")}
 STACK = """
 services:
   app: {image: busybox, command: sleep 9999, stop_grace_period: 1s, secrets: [key], deploy: {mode: global}}
@@ -54,223 +49,211 @@ secrets:
 """
 
 
-def main(versions: list[str]) -> int:
-    """Prints each step and what came of it; 1 if a request or a check failed."""
-    if unknown := set(versions) - RELEASES.keys():
-        sys.exit(f"there is no release {', '.join(sorted(unknown))}: choose from {', '.join(RELEASES)}")
-    failed = 0
-    for version in versions or RELEASES:
-        RELEASES[version].install()
-        with Lab("upgr") as lab:
-            form(lab, RELEASES[version])
-            failed += upgrade(lab, RELEASES[version])
-        if RELEASES[version].format >= old_volumes.FIRST_FORMAT:
-            failed += upgrade_volumes(RELEASES[version])
-        if old_volumes.FIRST_FORMAT <= RELEASES[version].format < features.LARGE_BACKUPS:
-            upgrade_large_data(RELEASES[version])
-    return int(failed > 0)
+class Swarm:
+    """Managers and a worker of the previous release, and a worker of this release, on a lab."""
 
+    def __init__(self, lab: Lab, managers: int) -> None:
+        self.lab = lab
+        self.hosts = [f"h{number}" for number in range(1, managers + 3)]
+        *self.managers, self.old_worker, self.new_worker = self.hosts
+        #: How many requests have failed, including the lookups that timed out although no restart explains it.
+        self.failed = 0
 
-def form(lab: Lab, old: Release) -> None:
-    """Makes a swarm of an earlier release with one worker of this release, and its services."""
-    with step(f"three managers and a worker of release {old.version}"), old.daemons():
-        lab.up(len(HOSTS) + len(WORKERS))
-        lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"))
-        for host in HOSTS[1:]:
-            join(lab, host, "manager")
-        join(lab, OLD_WORKER, "worker")
-    with step("a worker of this release joins them"):
-        lab.kill(NEW_WORKER, "daemon", "TERM")
-        lab.start(NEW_WORKER, "daemon")
-        join(lab, NEW_WORKER, "worker")
-        lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "inner")
-        lab.sh("h1", "pyswarm", "secret", "create", "word", "/etc/hostname")
-        create = ("pyswarm", "service", "create", "-q", "--network", "inner", "--secret", "word")
-        lab.sh("h1", *create, "--name", "web", "--replicas", "6", "-p", "8080:80", "busybox", "sh", "-c", WEB)
-        lab.sh("h1", *create, "--name", "client", "--mode", "global", "busybox", "sh", "-c", CLIENT)
-        learn(lab, "h5")
+    def form(self) -> KeptData:
+        """Makes the swarm, its services, and the data that has to outlast the upgrade."""
+        lab = self.lab
+        with step(f"release {PREVIOUS.version} runs on {', '.join(self.hosts[:-1])}"), PREVIOUS.daemons():
+            lab.up(len(self.hosts))
+            lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"))
+            for host in self.managers[1:]:
+                self._join(host, "manager")
+            self._join(self.old_worker, "worker")
+        with step("a worker of this release joins them"):
+            lab.kill(self.new_worker, "daemon", "TERM")
+            lab.start(self.new_worker, "daemon")
+            self._join(self.new_worker, "worker")
+            lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "inner")
+            lab.sh("h1", "pyswarm", "secret", "create", "word", "/etc/hostname")
+            create = ("pyswarm", "service", "create", "-q", "--network", "inner", "--secret", "word")
+            lab.sh("h1", *create, "--name", "web", "--replicas", "6", "-p", "8080:80", "busybox", "sh", "-c", WEB)
+            lab.sh("h1", *create, "--name", "client", "--mode", "global", "busybox", "sh", "-c", CLIENT)
+            self.learn("joined")
+        with step(f"release {PREVIOUS.version} serves a domain from a volume with a standby and a backup"):
+            return KeptData(lab, self.new_worker)
 
+    def _join(self, host: str, role: str) -> None:
+        token = self.lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", role).stdout.strip()
+        self.lab.sh(host, "pyswarm", "swarm", "join", "--token", token, f"{self.lab.ip('h1')}:2377")
 
-def upgrade(lab: Lab, old: Release) -> int:
-    """Upgrades all hosts. Returns how many requests failed."""
-    failed = 0
-    # While release 0.1 is replaced, its host refuses names. Later ones do not.
-    keeps_names = old.version != "0.1"
-    lacks_ipv6_ports = old.format < features.IPV6_PORTS
-    kept = None
-    if old.format >= FIRST_FORMAT:
-        with step(f"release {old.version} serves a domain from a volume with a standby and a backup"):
-            kept = KeptData(lab)
-    addressed = None
-    if old.format == old_addresses.FORMAT:
-        with step(f"release {old.version} deploys a project, and ignores its addresses"):
-            addressed = old_addresses.OldAddresses(lab, old)
-    for host in HOSTS[:2]:
-        with step(f"{host} is upgraded"):
-            failed += replace(lab, host, keeps_names=keeps_names)
-            learn(lab, host)
-    with step(f"a stack is deployed twice, without anything that {old.version} cannot read"):
-        deploy_twice(lab, "mixed")
-        if addressed is not None:
-            addressed.check_unchanged("before 0.8")
-    with step("h2 goes back"), old.daemons():
-        failed += replace(lab, "h2", keeps_names=keeps_names)
-        learn(lab, "back")
-    with step("h2 is upgraded again"):
-        failed += replace(lab, "h2", keeps_names=keeps_names)
-    too_new = [command for number, command in NEW_IN_FORMAT.items() if number > old.format]
-    for command in too_new:
-        with step(f"what {old.version} cannot store is refused"):
-            refused = lab.sh("h1", *command, check=False)
-            print(f"    {refused.stderr.strip()}")
-            assert refused.returncode == 1
-            # The one that leads is named by its address.
-            assert "h3" in refused.stderr or lab.ip("h3") in refused.stderr
-    with step(f"h3 is upgraded, and the managers store format {NEWEST_FORMAT} and encrypt their disks"):
-        failed += replace(lab, "h3", keeps_names=keeps_names)
-        for command in too_new:
-            lab.sh("h1", *command)
-        wait_until(lambda: stored_format(lab) == NEWEST_FORMAT, LIMIT_S, "the upgrade is recorded")
-        wait_until(lambda: all(encrypted(lab.datadir / host) for host in HOSTS), LIMIT_S, "disks are encrypted")
-        learn(lab, "h3")
-    with step(f"the worker of {old.version} still gets new tasks, and is upgraded"):
-        deploy_twice(lab, "upgraded")
-        if lacks_ipv6_ports:
-            refused = lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports", check=False)
-            assert f"upgrade or remove {OLD_WORKER}" in refused.stderr
-        failed += replace(lab, OLD_WORKER, keeps_names=keeps_names)
-        lab.sh("h1", "pyswarm", "network", "check")
-    if addressed is not None:
-        with step("the project keeps its task, until down and up apply its addresses"):
-            addressed.check_upgraded()
-    if lacks_ipv6_ports:
-        with step("no port answers over IPv6 until the setting is turned on"):
-            assert hosts_with_ipv6_port(lab) == []
-            assert "8080/tcp (web)" in lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports").stdout
-    with step("the published port answers over IPv6"):
-        wait_until(lambda: hosts_with_ipv6_port(lab) == [*HOSTS, *WORKERS], LIMIT_S, "all hosts answer")
-    if keeps_names:
-        failed += failed_lookups(lab)
-    if kept is not None:
+    def learn(self, name: str) -> None:
+        """Creates a service on a manager, and waits until containers on the workers know its name."""
+        lab, name = self.lab, f"new-{name}"
+        create = ("pyswarm", "service", "create", "-q", "--network", "inner", "--constraint", "node.role==manager")
+        lab.sh("h1", *create, "--name", name, "busybox", "sleep", "9999")
+        for host in (self.old_worker, self.new_worker):
+            ask = (host, "exec", self._client(host), "nslookup", name)
+            wait_until(lambda ask=ask: lab.docker(*ask, check=False).returncode == 0, 20, f"{host} knows it")
+
+    def deploy_twice(self, name: str) -> None:
+        """Deploys a stack with a secret and a task on every host. Raises if a deployment is refused."""
+        lab, file = self.lab, self.lab.datadir / "stack.yml"
+        file.write_text(STACK)
+        for _ in range(2):
+            lab.sh("h1", "pyswarm", "stack", "deploy", "--resolve-image", "never", "-d", "-c", str(file), name)
+        for host in self.hosts:
+            listed = (host, "ps", "-q", "--filter", f"name={name}_app")
+            wait_until(lambda listed=listed: lab.docker(*listed).stdout, LIMIT_S, f"{host} runs it")
+
+    def stored_format(self) -> int:
+        """Returns the format of the managers' store, as a backup shows it."""
+        file = self.lab.datadir / "swarm.backup"
+        self.lab.sh("h1", "pyswarm", "swarm", "backup", str(file))
+        return schema_of(decode_backup(file.read_bytes()).state)
+
+    def replace(self, host: str, *, keeps_names: bool = True) -> None:
+        """Restarts a host's daemon with the release that is selected now, while requests go to another host's
+        published port. Counts the requests that fail, and with ``keeps_names`` the lookups that time out beyond
+        what the restart explains.
+        """
+        lab, other = self.lab, next(other for other in self.hosts if other != host)
+        asked = other if other in self.managers else "h1"
+        before, timed_out_before = self._tasks(asked), self._lookups(host)["timed-out"]
+        with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
+            stopped_s = time.monotonic()
+            lab.kill(host, "daemon", "TERM")
+            lab.start(host, "daemon")
+            down_s = time.monotonic() - stopped_s
+            print(f"    the daemon was down for {down_s:.1f} s, until {time.strftime('%T', time.gmtime())}")
+            wanted = ["ready", "reachable"] if host in self.managers else ["ready"]
+            wait_until(lambda: self.state_of(host, asked) == wanted, LIMIT_S, f"{host} is back")
+            time.sleep(5)  # requests go on for a while after it
+        print(f"    to a published port: {requester.tally}")
+        assert self._tasks(asked) == before, "tasks were replaced"
+        assert lab.docker(host, "exec", self._client(host), "cat", "/run/secrets/word").stdout, "a secret is gone"
+        timed_out = self._lookups(host)["timed-out"] - timed_out_before
+        print(f"    lookups that timed out: {timed_out}")
+        self.failed += requester.tally.failed
+        if keeps_names:
+            self.failed += max(0, timed_out - int(down_s // LOOKUP_TIMEOUT_S))
+
+    def finish(self, kept: KeptData) -> None:
+        """Upgrades the last manager and then the last worker, and checks the swarm and its data."""
+        assert self.stored_format() <= PREVIOUS.format
+        with step(f"{self.managers[-1]} is upgraded, and the swarm stores format {NEWEST_FORMAT}"):
+            self.replace(self.managers[-1])
+            wait_until(lambda: self.stored_format() == NEWEST_FORMAT, LIMIT_S, "the upgrade is recorded")
+            self.learn("upgraded")
+        with step(f"the worker of {PREVIOUS.version} still gets new tasks, and is upgraded"):
+            self.deploy_twice("upgraded")
+            self.replace(self.old_worker)
+            self.lab.sh("h1", "pyswarm", "network", "check")
+        with step("the published port answers over IPv6"):
+            wait_until(lambda: all(map(self._answers_over_ipv6, self.hosts)), LIMIT_S, "all hosts answer")
+        self.failed += self.failed_lookups()
         with step("the volume is served, its backup is restored, and its standby takes over"):
             kept.check()
-    with step("h3 goes back, and its manager stops"):
-        with old.daemons():
-            lab.kill("h3", "daemon", "TERM")
-            lab.verb("start", "h3", "daemon", check=False)
-        wait_until(lambda: state_of(lab, "h3")[1:] == ["unreachable"], LIMIT_S, "its manager is gone")
-        print(lab.sh("h3", "pyswarm", "node", "ls", check=False).stderr)
-    with step("it is upgraded, and continues"):
-        failed += replace(lab, "h3", keeps_names=False)
-        lab.sh("h3", "pyswarm", "secret", "inspect", "upgraded_key")
-    before = failed_lookups(lab)
-    with step("all managers get the next release, which is the same"):
-        failed += sum(replace(lab, host) for host in HOSTS)
-    return failed + failed_lookups(lab) - before
+
+    def failed_lookups(self) -> int:
+        """Returns how many requests by name have failed so far on all hosts, other than by a timeout."""
+        asked = sum(map(self._lookups, self.hosts), Counter[str]())
+        print(f"--- in containers, by name, until now: {dict(asked)}")
+        for host in self.hosts if asked["failed"] else ():
+            for line in self.lab.docker(host, "logs", "--timestamps", self._client(host)).stderr.splitlines():
+                print(f"    {host}: {line}")
+        return asked["failed"]
+
+    def state_of(self, host: str, asked: str = "h1") -> list[str]:
+        """Returns the state of a host and of its manager, as the manager ``asked`` shows them."""
+        shown = "{{.Status.State}} {{if .ManagerStatus}}{{.ManagerStatus.Reachability}}{{end}}"
+        return self.lab.sh(asked, "pyswarm", "node", "inspect", host, "-f", shown, check=False).stdout.split()
+
+    def _answers_over_ipv6(self, host: str) -> bool:
+        request = ("curl", "-gsf", "-m", "3", "--noproxy", "*", "http://[::1]:8080/")
+        return self.lab.sh(host, *request, check=False).returncode == 0
+
+    def _tasks(self, asked: str) -> set[str]:
+        """Returns the IDs of all tasks that are meant to run."""
+        listed = ("service", "ps", "-q", "--filter", "desired-state=running", "web", "client")
+        return set(self.lab.sh(asked, "pyswarm", *listed).stdout.split())
+
+    def _lookups(self, host: str) -> Counter[str]:
+        """Counts the results of the requests by name that a host's client has made so far."""
+        return Counter(self.lab.docker(host, "logs", self._client(host)).stdout.split())
+
+    def _client(self, host: str) -> str:
+        """Returns the container on a host that asks for ``web`` by name."""
+        return self.lab.docker(host, "ps", "-q", "--filter", "name=client").stdout.strip()
 
 
-def hosts_with_ipv6_port(lab: Lab) -> list[str]:
-    """Returns the hosts on which the published port answers over IPv6."""
-    request = ("curl", "-gsf", "-m", "3", "--noproxy", "*", "http://[::1]:8080/")
-    return [host for host in (*HOSTS, *WORKERS) if lab.sh(host, *request, check=False).returncode == 0]
+def upgrade_three_managers() -> int:
+    """Upgrades a swarm with three managers. Returns how many requests failed."""
+    with Lab("upgr") as lab:
+        swarm = Swarm(lab, 3)
+        kept = swarm.form()
+        for host in ("h1", "h2"):
+            with step(f"{host} is upgraded"):
+                swarm.replace(host)
+                swarm.learn(host)
+        with step(f"a stack is deployed twice, without anything that {PREVIOUS.version} cannot read"):
+            swarm.deploy_twice("mixed")
+        with step("h2 goes back"), PREVIOUS.daemons():
+            swarm.replace("h2")
+            swarm.learn("back")
+        with step("h2 is upgraded again"):
+            swarm.replace("h2")
+        swarm.finish(kept)
+        with step("h3 goes back, and its manager stops"):
+            with PREVIOUS.daemons():
+                lab.kill("h3", "daemon", "TERM")
+                lab.verb("start", "h3", "daemon", check=False)
+            wait_until(lambda: swarm.state_of("h3")[1:] == ["unreachable"], LIMIT_S, "its manager is gone")
+            print(lab.sh("h3", "pyswarm", "node", "ls", check=False).stderr)
+        with step("it is upgraded, and continues"):
+            swarm.replace("h3", keeps_names=False)
+            lab.sh("h3", "pyswarm", "secret", "inspect", "upgraded_key")
+        before = swarm.failed_lookups()
+        with step("all managers get the next release, which is the same"):
+            for host in swarm.managers:
+                swarm.replace(host)
+        return swarm.failed + swarm.failed_lookups() - before
 
 
-def deploy_twice(lab: Lab, name: str) -> None:
-    """Deploys a stack with a secret and a task on every host. Raises if a deployment is refused."""
-    file = lab.datadir / "stack.yml"
-    file.write_text(STACK)
-    for _ in range(2):
-        lab.sh("h1", "pyswarm", "stack", "deploy", "--resolve-image", "never", "-d", "-c", str(file), name)
-    for host in (*HOSTS, *WORKERS):
-        listed = ("ps", "-q", "--filter", f"name={name}_app")
-        wait_until(lambda host=host, listed=listed: lab.docker(host, *listed).stdout, LIMIT_S, f"{host} runs it")
+def upgrade_only_manager() -> int:
+    """Upgrades a swarm with one manager. Returns how many requests failed."""
+    with Lab("upon") as lab:
+        swarm = Swarm(lab, 1)
+        kept = swarm.form()
+        with step(f"{swarm.old_worker} is upgraded"):
+            swarm.replace(swarm.old_worker)
+            swarm.deploy_twice("mixed")
+        with step(f"{swarm.old_worker} goes back"), PREVIOUS.daemons():
+            swarm.replace(swarm.old_worker)
+            swarm.learn("back")
+        swarm.finish(kept)
+        return swarm.failed
 
 
-def stored_format(lab: Lab) -> int:
-    """The format of the managers' store, as a backup shows it."""
-    file = lab.datadir / "swarm.backup"
-    lab.sh("h1", "pyswarm", "swarm", "backup", str(file))
-    return schema_of(decode_backup(file.read_bytes()).state)
+#: Each scenario returns how many of its requests or checks have failed.
+SCENARIOS: dict[str, Callable[[], int]] = {
+    "three-managers": upgrade_three_managers,
+    "one-manager": upgrade_only_manager,
+    "volumes": lambda: upgrade_volumes(PREVIOUS),
+    # The last release that did not record the states of copies.
+    "older-volumes": lambda: upgrade_volumes(RELEASES["0.6"]),
+    "restores": restore_backups,
+    "older-swarm": lambda: subprocess.call([sys.executable, ROOT / "tests/systemd/older_swarm.py"]),
+}
 
 
-def join(lab: Lab, host: str, role: str) -> None:
-    """Adds a host to the swarm."""
-    token = lab.sh("h1", "pyswarm", "swarm", "join-token", "-q", role).stdout.strip()
-    lab.sh(host, "pyswarm", "swarm", "join", "--token", token, f"{lab.ip('h1')}:2377")
-
-
-def learn(lab: Lab, name: str) -> None:
-    """Creates a service on another host, and waits until containers on the workers know its name."""
-    name = f"new-{name}"
-    create = ("pyswarm", "service", "create", "-q", "--network", "inner", "--constraint", "node.role==manager")
-    lab.sh("h1", *create, "--name", name, "busybox", "sleep", "9999")
-    for host in WORKERS:
-        ask = ("exec", client(lab, host), "nslookup", name)
-        wait_until(
-            lambda ask=ask, host=host: lab.docker(host, *ask, check=False).returncode == 0, 20, f"{host} knows it"
-        )
-
-
-def encrypted(host: Path) -> bool:
-    """Whether a manager's disk does not show the CA's key any more."""
-    files = (host / "pyswarm" / "manager" / "raft").iterdir()
-    return not any(b"BEGIN PRIVATE KEY" in path.read_bytes() for path in files)
-
-
-def replace(lab: Lab, host: str, *, keeps_names: bool = True) -> int:
-    """Restarts a host's daemon with the release that is selected now, while requests go to another host's
-    published port. Returns how many of them failed, and with ``keeps_names`` how many more lookups timed out than
-    the restart explains."""
-    other = next(other for other in HOSTS if other != host)
-    before, timed_out_before = tasks(lab, other), lookups(lab, host)["timed-out"]
-    with Requester(f"/run/netns/{lab.netns(other)}", lab.ip(other), 8080, dense=4) as requester:
-        stopped_s = time.monotonic()
-        lab.kill(host, "daemon", "TERM")
-        lab.start(host, "daemon")
-        down_s = time.monotonic() - stopped_s
-        print(f"    the daemon was down for {down_s:.1f} s, until {time.strftime('%T', time.gmtime())}")
-        wanted = ["ready", "reachable"] if host in HOSTS else ["ready"]
-        wait_until(lambda: state_of(lab, host, other) == wanted, LIMIT_S, f"{host} is back")
-        time.sleep(5)  # requests go on for a while after it
-    print(f"    to a published port: {requester.tally}")
-    assert tasks(lab, other) == before, "tasks were replaced"
-    assert lab.docker(host, "exec", client(lab, host), "cat", "/run/secrets/word").stdout, "a secret is gone"
-    timed_out = lookups(lab, host)["timed-out"] - timed_out_before
-    print(f"    lookups that timed out: {timed_out}")
-    unexplained = max(0, timed_out - int(down_s // LOOKUP_TIMEOUT_S)) if keeps_names else 0
-    return requester.tally.failed + unexplained
-
-
-def tasks(lab: Lab, host: str) -> set[str]:
-    """The ids of all tasks that are meant to run."""
-    listed = lab.sh(host, "pyswarm", "service", "ps", "-q", "--filter", "desired-state=running", "web", "client")
-    return set(listed.stdout.split())
-
-
-def failed_lookups(lab: Lab) -> int:
-    """How many requests by name failed so far on the managers' hosts, other than by a timeout."""
-    asked = sum((lookups(lab, host) for host in HOSTS), Counter[str]())
-    print(f"--- in containers, by name, until now: {dict(asked)}")
-    for host in HOSTS if asked["failed"] else ():
-        for line in lab.docker(host, "logs", "--timestamps", client(lab, host)).stderr.splitlines():
-            print(f"    {host}: {line}")
-    return asked["failed"]
-
-
-def lookups(lab: Lab, host: str) -> Counter[str]:
-    """Counts the results of the requests by name that a host's client has made so far."""
-    return Counter(lab.docker(host, "logs", client(lab, host)).stdout.split())
-
-
-def client(lab: Lab, host: str) -> str:
-    """The container on a host that asks for ``web`` by name."""
-    return lab.docker(host, "ps", "-q", "--filter", "name=client").stdout.strip()
-
-
-def state_of(lab: Lab, host: str, asked: str = "h1") -> list[str]:
-    """Returns the state of a host and of its manager, as another host shows them."""
-    shown = "{{.Status.State}} {{if .ManagerStatus}}{{.ManagerStatus.Reachability}}{{end}}"
-    return lab.sh(asked, "pyswarm", "node", "inspect", host, "-f", shown, check=False).stdout.split()
+def main(names: list[str]) -> int:
+    """Prints each step and what came of it. Returns 1 if a request or a check has failed."""
+    if unknown := set(names) - SCENARIOS.keys():
+        sys.exit(f"there is no scenario {', '.join(sorted(unknown))}: choose from {', '.join(SCENARIOS)}")
+    PREVIOUS.install()
+    failed = [name for name in names or SCENARIOS if SCENARIOS[name]()]
+    for name in failed:
+        print(f"FAILED: {name}")
+    return int(bool(failed))
 
 
 if __name__ == "__main__":

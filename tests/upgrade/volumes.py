@@ -1,7 +1,8 @@
-"""``volumes.py [VERSION]``: hosts of an earlier release, with a copy of data in each state, are upgraded one after
-the other. No container restarts, each copy gets its state, and neither a prune nor ``down -v`` loses data.
+"""Hosts of an earlier release, with a copy of data in each state, are upgraded one after the other. Those of an
+older release go through the previous release. No container restarts, each copy gets its state, and neither a prune
+nor ``down -v`` loses data.
 
-``make test-upgrade`` runs this too. A check that fails does not keep the later checks from running.
+A check that fails does not keep the later checks from running.
 """
 
 import json
@@ -9,15 +10,10 @@ import sys
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 import msgspec
 import pytest
-
-ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
-
-from old_volumes import (  # noqa: E402
+from old_volumes import (
     LIMIT_S,
     READER,
     RETURNED,
@@ -28,15 +24,14 @@ from old_volumes import (  # noqa: E402
     OldVolumes,
     make_old_volumes,
 )
-from releases import RELEASES, Release  # noqa: E402
-from support.cluster import Cluster  # noqa: E402
-from support.env import wait_until  # noqa: E402
-from support.lab import Lab  # noqa: E402
-from support.steps import step  # noqa: E402
+from releases import PREVIOUS, Release
+from support.cluster import Cluster
+from support.env import wait_until
+from support.lab import Lab
+from support.steps import step
 
-from pyswarm.common.compatibility import features  # noqa: E402
-from pyswarm.common.docker.ownership import KEEPER_PREFIX  # noqa: E402
-from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason  # noqa: E402
+from pyswarm.common.docker.ownership import KEEPER_PREFIX
+from pyswarm.common.types.copies import CopyState, Provenance, SetAside, SetAsideReason
 
 #: In the order of their upgrade: one worker meets the earlier leader, and the other stays behind the new leader.
 HOSTS = (SERVER, "h1", RETURNED)
@@ -45,10 +40,13 @@ SETTLE_S = 30.0
 EXTERNAL = (f"{SERVER}/shared", f"{SERVER}/press_archive")
 MOVED_OUT = f"{SERVER}/forum_data"
 REMOVED = f"{SERVER}/trial_data"
+#: The first format with a trash, and with records of the volumes that have moved out.
+_FIRST_WITH_TRASH = 7
 
 
 def upgrade_volumes(release: Release) -> int:
     """Runs the scenario on a lab of its own. Returns how many checks failed."""
+    release.install()
     with Lab("upvo") as lab:
         with step(f"a manager and two workers of release {release.version}"), release.daemons():
             lab.up(len(HOSTS))
@@ -77,15 +75,10 @@ class Scenario:
     def run(self) -> int:
         """Prints each check and what came of it. Returns how many checks failed."""
         containers, mounted_files = self._containers(), self._mounted_files()
-        had_trash = self._release.format >= features.VOLUME_TRASH
-        for host in HOSTS:
-            if host != SERVER and not had_trash:
-                with self._check(f"before {host} is upgraded, volume rm says that {RETURNED} cannot keep data"):
-                    self._remove_without_trash()
-            with step(f"{host} is upgraded"):
-                self._lab.kill(host, "daemon", "TERM")
-                self._lab.start(host, "daemon")
-                self._wait_for_sessions()
+        if self._release != PREVIOUS:
+            with PREVIOUS.daemons():
+                self._restart_daemons(PREVIOUS.version)
+        self._restart_daemons("this release")
         with self._check("the standby stays on its host, and gets new copies"):
             assert self._hosts.wait_for_standby(f"{SERVER}/store_wal") == self._old.standby_host
         with self._check("each copy has its state"):
@@ -102,7 +95,7 @@ class Scenario:
         with self._check("a prune on each engine's own socket loses no data that is set aside"):
             self._prune()
             self._check_set_aside_rows()
-        if had_trash:
+        if self._release.format >= _FIRST_WITH_TRASH:
             with self._check("a volume comes back from the trash of the earlier release"):
                 self._hosts.pyswarm("volume", "undelete", REMOVED)
                 assert self._row(REMOVED) == "removed"
@@ -128,6 +121,13 @@ class Scenario:
                 traceback.print_exc(file=sys.stdout)
                 self._failed.append(what)
 
+    def _restart_daemons(self, release_name: str) -> None:
+        for host in HOSTS:
+            with step(f"{host} is upgraded to {release_name}"):
+                self._lab.kill(host, "daemon", "TERM")
+                self._lab.start(host, "daemon")
+                self._wait_for_sessions()
+
     def _wait_for_sessions(self) -> None:
         """Waits until every host answers the leader's requests."""
         for host in HOSTS:
@@ -151,18 +151,6 @@ class Scenario:
         inodes = self._lab.sh(SERVER, "stat", "-c", "%d %i", path, f"{path}/row").stdout
         return self._lab.docker(SERVER, *inspect).stdout, inodes
 
-    def _remove_without_trash(self) -> None:
-        """Removes a volume of the host that is upgraded last."""
-        ref = f"{RETURNED}/doomed"
-        self._lab.docker(RETURNED, "volume", "create", "doomed")
-        output = self._lab.sh("h1", "sh", "-c", 'pyswarm volume rm "$0" 2>&1', ref).stdout
-        assert ref not in self._hosts.volumes()
-        # The command prints the name on a line of its own once the volume is deleted.
-        before, name, _ = f"\n{output}".partition(f"\n{ref}\n")
-        assert name, output
-        assert "cannot be undone" in before, output
-        assert "undelete" not in output, output
-
     def _wait_for_details(self, key: str, kind: type, wanted: dict[str, object]) -> None:
         """Waits until ``volume inspect`` shows the wanted values, by volume, under a key of ``Pyswarm``."""
         shown: dict[str, object] = {}
@@ -185,7 +173,7 @@ class Scenario:
         wanted: dict[str, object] = dict.fromkeys((*in_use, *EXTERNAL), CopyState.CURRENT)
         wanted |= dict.fromkeys(self._set_aside, CopyState.SET_ASIDE)
         # Release 0.6 stores the same for a volume that has moved out as for a volume that was deleted.
-        is_recorded = self._release.format >= features.DATA_IDENTITY
+        is_recorded = self._release.format >= _FIRST_WITH_TRASH
         wanted[MOVED_OUT] = CopyState.MOVED_OUT if is_recorded else CopyState.UNMANAGED
         self._wait_for_details("State", CopyState, wanted)
 
@@ -252,9 +240,3 @@ class Scenario:
         rows = [self._row(ref) for ref in (*EXTERNAL, MOVED_OUT)]
         assert rows == ["external", "external", "moved-out"], rows
         self._check_set_aside_rows()
-
-
-if __name__ == "__main__":
-    chosen = RELEASES[sys.argv[1] if len(sys.argv) > 1 else "0.8"]
-    chosen.install()
-    sys.exit(int(upgrade_volumes(chosen) > 0))

@@ -22,7 +22,7 @@ from support.cluster import Cluster  # noqa: E402
 from support.daemon_warnings import MOST_LINES, warnings_in  # noqa: E402
 from support.env import require_binary, require_root  # noqa: E402
 from support.lab import Lab  # noqa: E402
-from upgrade.releases import RELEASES  # noqa: E402
+from upgrade.releases import PREVIOUS  # noqa: E402
 from upkeep.chores import ENGINES, Chore, year  # noqa: E402
 from upkeep.project import WEB, UpkeptProject  # noqa: E402
 
@@ -32,14 +32,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", nargs="*", type=int, default=[1, 2, 3], metavar="SEED", help="[1 2 3]")
     parser.add_argument("--only", action="append", choices=names, help="do only this chore; can be repeated")
-    parser.add_argument("--release", choices=RELEASES, help="test an earlier release instead of this checkout")
+    parser.add_argument("--release", choices=[PREVIOUS.version], help="test the previous release instead")
     options = parser.parse_args()
     require_root()
     require_binary("docker", "dockerd", "etcd", "nft", "restic")
     if options.release:
-        release = RELEASES[options.release]
-        release.install()
-        os.environ["PYSWARM_LAB_VENV"] = str(release.directory / ".venv")
+        PREVIOUS.install()
+        os.environ["PYSWARM_LAB_VENV"] = str(PREVIOUS.directory / ".venv")
     runs = {
         seed: multiprocessing.Process(target=run_seed, args=(seed, f"year{index}", options.only or names))
         for index, seed in enumerate(options.seeds)
