@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.releases import version_numbers as version_numbers
+from pyswarm.cli.api.releases import version_numbers
 from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import SSH_LABEL
