@@ -5,6 +5,7 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.types import TaskState
 
 _CALL_BUCKETS = (0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
@@ -14,7 +15,9 @@ class AgentMetrics:
     """The agent's Prometheus metrics, which are registered with ``collectors``."""
 
     def __init__(self, collectors: CollectorRegistry) -> None:
-        self.tasks = Gauge("pyswarm_agent_tasks", "Tasks on this node by state.", ["state"], registry=collectors)
+        self.tasks = Gauge(
+            "pyswarm_agent_tasks", "Tasks on this node by state.", [PublicLabel("state")], registry=collectors
+        )
         self.session_connected = Gauge(
             "pyswarm_agent_session_connected",
             "1 while this node has a session with the leader.",
@@ -27,7 +30,7 @@ class AgentMetrics:
         self.engine_call_seconds = Histogram(
             "pyswarm_agent_engine_call_seconds",
             "Time until the engine answered.",
-            ["call"],
+            [PublicLabel("call")],
             buckets=_CALL_BUCKETS,
             registry=collectors,
         )

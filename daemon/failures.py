@@ -21,6 +21,7 @@ from prometheus_client.core import GaugeMetricFamily
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, MAX_ERROR_CHARS, FailingPart
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import HashedLabel, PublicLabel
 from pyswarm.common.runtime.process_end import KILLED, read_reason, reason_file, reason_kept_in
 from pyswarm.common.runtime.shared_failures import (
     SHARE_INTERVAL_S,
@@ -160,7 +161,8 @@ class FailureMetrics:
         metric = GaugeMetricFamily(
             "pyswarm_failure",
             "1 for each part that has failed for a minute, and each process that keeps crashing or has stopped.",
-            labels=["kind", "process", "part", "error"],
+            # An error may quote any name, and some parts are named after a domain or a backup store.
+            labels=[PublicLabel("kind"), PublicLabel("process"), HashedLabel("part"), HashedLabel("error")],
         )
         lasting = (failure for failure in self._failures() if failure.is_lasting)
         for labels in sorted({(f.kind.value, f.process, f.part, f.error) for f in lasting}):

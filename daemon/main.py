@@ -22,7 +22,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.core_dumps import forbid_core_dumps
 from pyswarm.common.runtime.garbage import collect_regularly
 from pyswarm.common.runtime.log import configure_logging, get_logger
-from pyswarm.common.runtime.metrics import new_collectors
+from pyswarm.common.runtime.metrics import MetricsPage, new_collectors
 from pyswarm.common.runtime.shared_failures import share_failures
 from pyswarm.common.runtime.threads import use_thread_pool
 from pyswarm.common.system.file_lock import take_lock
@@ -116,10 +116,9 @@ async def _serve(options: DaemonOptions, folders: Folders, failures: HostFailure
         failures=failures,
     )
     metrics = MetricsServer(
-        collectors,
+        MetricsPage(collectors, with_names=options.serves_service_metrics),
         lambda: {"manager": folders.run / "manager-metrics.sock"},
         options.metrics_token_file,
-        with_services=options.serves_service_metrics,
     )
     held = await asyncio.to_thread(containers_socket, folders.containers_socket, options.socket_group)
     changes = TaskGroupOwner("membership", on_failure=_change_failed)

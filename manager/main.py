@@ -20,7 +20,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.core_dumps import forbid_core_dumps
 from pyswarm.common.runtime.garbage import collect_regularly
 from pyswarm.common.runtime.log import configure_logging, get_logger
-from pyswarm.common.runtime.metrics import new_collectors, serve_child_metrics
+from pyswarm.common.runtime.metrics import MetricsPage, new_collectors, serve_child_metrics
 from pyswarm.common.runtime.parent_pipe import (
     EXIT_DISK_ERROR,
     EXIT_FATAL,
@@ -57,7 +57,7 @@ def parse_args(argv: Sequence[str]) -> argparse.Namespace:
     )
     parser.add_argument("--advertise", required=True, help="ip:port under which other managers reach this one")
     parser.add_argument("--metrics-socket", required=True)
-    parser.add_argument("--service-metrics", action="store_true", help="add the metrics of services and nodes")
+    parser.add_argument("--service-metrics", action="store_true", help="serve the metrics with all their names")
     parser.add_argument("--peer", action="append", default=[], help="ip:port of a manager known to the daemon")
     parser.add_argument("--run-dir", required=True, help="a directory in memory")
     parser.add_argument("--backups-dir", type=Path, help="the backup store on this host's disk")
@@ -147,7 +147,9 @@ async def run(args: argparse.Namespace) -> None:
         raise FailedPrecondition(f"cannot create the directory {data_dir}: {exc.strerror}") from exc
     lock = await take_lock(data_dir / "lock", "manager")
     collectors = new_collectors("manager")
-    metrics = await serve_child_metrics(collectors, args.metrics_socket)
+    metrics = await serve_child_metrics(
+        MetricsPage(collectors, with_names=args.service_metrics), args.metrics_socket
+    )
     manager = Manager(
         ManagerConfig(
             data_dir=data_dir,

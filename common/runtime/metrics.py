@@ -2,8 +2,10 @@
 ``/metrics``."""
 
 import asyncio
+import secrets
 from abc import abstractmethod
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,6 +14,9 @@ from prometheus_client import CollectorRegistry, Metric, ProcessCollector, gener
 from prometheus_client.registry import Collector
 
 from pyswarm.common.runtime.failures import Containment
+from pyswarm.common.runtime.metric_labels import without_names
+
+_MACHINE_ID = Path("/etc/machine-id")
 
 
 class ContainedCollector(Collector):
@@ -71,12 +76,38 @@ async def metrics_text(metrics: Iterable[Metric]) -> bytes:
     return await asyncio.to_thread(generate_latest, _Collected(tuple(metrics)))
 
 
-async def serve_child_metrics(collectors: CollectorRegistry, socket_path: str) -> web.AppRunner:
+class MetricsPage:
+    """A process's part of the metrics port's page. Unless ``with_names``, the page has only what the metrics'
+    declarations allow a reader without a token (``metric_labels.py``).
+    """
+
+    def __init__(self, collectors: CollectorRegistry, *, with_names: bool) -> None:
+        self._collectors = collectors
+        self._with_names = with_names
+        self._digest_key = _host_secret()
+
+    async def text(self) -> bytes:
+        """Returns the present metrics in Prometheus's text format."""
+        metrics = self._collectors.collect()
+        return await metrics_text(metrics if self._with_names else without_names(metrics, self._digest_key))
+
+
+def _host_secret() -> bytes:
+    """Returns the secret key for the digests of names: the machine ID, or random bytes if the host has none. The
+    machine ID outlasts restarts, so the time series keep their labels.
+    """
+    with suppress(OSError):
+        if len(machine_id := _MACHINE_ID.read_bytes().strip()) == 32:
+            return machine_id
+    return secrets.token_bytes(16)
+
+
+async def serve_child_metrics(page: MetricsPage, socket_path: str) -> web.AppRunner:
     """Serves a child's metrics on a unix socket, for the daemon to add to its own."""
     app = web.Application()
 
     async def metrics(_request: web.Request) -> web.Response:
-        return web.Response(body=await metrics_text(collectors.collect()))
+        return web.Response(body=await page.text())
 
     app.router.add_get("/metrics", metrics)
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.5)

@@ -19,6 +19,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.runtime.metrics import CurrentMetrics
 from pyswarm.common.security.roots import root_ids, roots_in
 from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
@@ -543,7 +544,7 @@ def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRe
     expiry = Gauge(
         "pyswarm_certificate_expiry_timestamp_seconds",
         "When the node's certificate, or the root certificate of the swarm's CA, expires",
-        ["certificate"],
+        [PublicLabel("certificate")],
         registry=collectors,
     )
     expiry.labels("node").set_function(lambda: expires_s(identity().cert_pem))
@@ -551,7 +552,7 @@ def register_expiry(identity: Callable[[], TLSIdentity], collectors: CollectorRe
     lifetime = Gauge(
         "pyswarm_certificate_lifetime_seconds",
         "Time from the beginning to the end of the validity of the node's certificate",
-        ["certificate"],
+        [PublicLabel("certificate")],
         registry=collectors,
     )
     lifetime.labels("node").set_function(lambda: expires_s(pem := identity().cert_pem) - begins_s(pem))

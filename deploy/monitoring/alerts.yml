@@ -57,6 +57,7 @@ groups:
           remedy: Run `pyswarm doctor` on it, which checks its certificate, its clock and the managers' ports.
 
       # The metric appears only after a minute of failures, or after three crashes. Its label `error` has the last error.
+      # On a host without a token, `part` and `error` have hashes.
       - alert: PyswarmPartFailing
         expr: pyswarm_failure{kind="part"} == 1
         labels: {severity: critical}

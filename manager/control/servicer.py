@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.errors import PyswarmError, Unavailable
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import OperationProgress
@@ -202,11 +203,14 @@ class ControlServicer:
         self._requests = Counter(
             "pyswarm_control_requests_total",
             "Calls of the Control service",
-            ("method", "code"),
+            (PublicLabel("method"), PublicLabel("code")),
             registry=collectors,
         )
         self._latency = Histogram(
-            "pyswarm_control_request_seconds", "Time to answer a call", ("method",), registry=collectors
+            "pyswarm_control_request_seconds",
+            "Time to answer a call",
+            (PublicLabel("method"),),
+            registry=collectors,
         )
 
     def add_to(self, server: grpc.aio.Server) -> None:

@@ -2,6 +2,8 @@
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
+from pyswarm.common.runtime.metric_labels import PublicLabel
+
 
 class DnsMetrics:
     """The Prometheus metrics of the DNS resolver. They are registered with ``collectors``, and not exported if
@@ -11,9 +13,11 @@ class DnsMetrics:
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         collectors = CollectorRegistry() if collectors is None else collectors
         self.queries = Counter(
-            "pyswarm_dns_queries_total", "Packets received.", ["transport"], registry=collectors
+            "pyswarm_dns_queries_total", "Packets received.", [PublicLabel("transport")], registry=collectors
         )
-        self.answers = Counter("pyswarm_dns_answers_total", "Answers given.", ["rcode"], registry=collectors)
+        self.answers = Counter(
+            "pyswarm_dns_answers_total", "Answers given.", [PublicLabel("rcode")], registry=collectors
+        )
         self.forwarded = Counter(
             "pyswarm_dns_forwarded_total", "Queries forwarded to the host's name servers.", registry=collectors
         )

@@ -8,6 +8,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.overlay.etcd.admin import EtcdAdmin, ListedMember
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity
 from pyswarm.overlay.etcd.client import EtcdClient
@@ -60,7 +61,7 @@ class ControllerMetrics:
         self.members = Gauge("pyswarm_etcd_members", "Members that vote", registry=collectors)
         self.etcd_generation = Gauge("pyswarm_etcd_generation", "Times etcd was bootstrapped", registry=collectors)
         self.steps = Counter(
-            "pyswarm_etcd_steps", "Changes made to etcd's membership", ["step"], registry=collectors
+            "pyswarm_etcd_steps", "Changes made to etcd's membership", [PublicLabel("step")], registry=collectors
         )
 
 

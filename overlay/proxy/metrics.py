@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.proxy.log_format import ABANDONED, LoggedRequest, TaskConnection
 
@@ -76,7 +77,9 @@ class RequestMetrics(Collector):
     def collect(self) -> Iterable[Metric]:
         """Returns the current request metrics. The Prometheus client calls this for each scrape."""
         everything = CounterMetricFamily(
-            "pyswarm_proxy_requests_total", "Requests to the proxy, also for unknown domains", labels=("code",)
+            "pyswarm_proxy_requests_total",
+            "Requests to the proxy, also for unknown domains",
+            labels=(PublicLabel("code"),),
         )
         requests = CounterMetricFamily(
             "pyswarm_service_http_requests_total", "Requests for a service's domains", labels=("service", "code")

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from pyswarm.common.runtime.metric_labels import HashedLabel, PublicLabel
 from pyswarm.overlay.linux.conntrack import conntrack_usage
 from pyswarm.overlay.types.mesh import Publication
 from pyswarm.overlay.types.network import Entries
@@ -33,7 +34,7 @@ class OverlayMetrics:
         self.repaired = Counter(
             "pyswarm_overlay_repaired_total",
             "Outside changes that were undone, by what had been changed.",
-            ["kind"],
+            [PublicLabel("kind")],
             registry=collectors,
         )
         self.check_age = Gauge(
@@ -52,7 +53,7 @@ class OverlayMetrics:
         self.peer_unreachable = Gauge(
             "pyswarm_overlay_peer_unreachable",
             "1 for each host that did not answer through the tunnel.",
-            ["host"],
+            [PublicLabel("host")],
             registry=collectors,
         )
         self.containers_asked = Gauge(
@@ -79,7 +80,7 @@ class OverlayMetrics:
         self.refused = Counter(
             "pyswarm_overlay_refused_packets_total",
             "Packets between the projects of a network, which mode on drops and mode report only counts.",
-            ["network", "mode"],
+            [HashedLabel("network"), PublicLabel("mode")],
             registry=collectors,
         )
         self._published = Gauge(

@@ -223,7 +223,7 @@ def test_report_drops_nothing_and_on_cuts_what_it_has_recorded(site: Site) -> No
     assert set(answers) == {"shop"}
     site.assert_isolated()
     assert site.tasks() == tasks, "nothing was restarted"
-    assert 'pyswarm_overlay_refused_packets_total{mode="on",network="proxy"}' in site.swarm.metrics("h2")
+    assert 'pyswarm_overlay_refused_packets_total{mode="on",network="hidden-' in site.swarm.metrics("h2")
     site.pyswarm("network", "check", "proxy")
 
 

@@ -1,4 +1,4 @@
-"""The status, a notification and the metric name what fails in pyswarm itself, with the last error.
+"""The status and a notification name what fails in pyswarm itself, with the last error, and a metric reports it.
 
 The three failures are caused together, because each takes a minute or two to be announced.
 """
@@ -51,7 +51,7 @@ def status_of(swarm: InjectedSwarm) -> str:
 
 
 def failures_in_metrics(swarm: InjectedSwarm, host: str) -> dict[str, str]:
-    """Returns the error of each kind of failure that the host's metrics have."""
+    """Returns the error of each kind of failure in the host's metrics. Without a token, that is a digest."""
     (family,) = (f for f in text_string_to_metric_families(swarm.metrics(host)) if f.name == "pyswarm_failure")
     return {sample.labels["kind"]: sample.labels["error"] for sample in family.samples}
 
@@ -82,7 +82,7 @@ def test_a_failing_part_a_stopped_manager_and_crashes_are_told(
         for kind, (host, title, error) in FAILURES.items():
             wait_until(lambda t=title, e=error: is_told(t, e), 240, f"a notification says: {title}", 1.0)
             assert error in status_of(swarm).partition(f"{title}: ")[2].partition(" Since: ")[0]
-            assert error in failures_in_metrics(swarm, host)[kind]
+            assert failures_in_metrics(swarm, host)[kind].startswith("hidden-")
 
         lab.off("h4")
         lab.up(4)

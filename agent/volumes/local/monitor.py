@@ -17,6 +17,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import HashedLabel
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import find_program
@@ -137,9 +138,13 @@ class VolumeMonitor(Collector):
         """Yields the Prometheus metrics of the volumes' sizes and usage and of the free space, as last
         measured.
         """
-        size = GaugeMetricFamily("pyswarm_volume_size_bytes", "Size of a mounted volume.", labels=["volume"])
+        size = GaugeMetricFamily(
+            "pyswarm_volume_size_bytes", "Size of a mounted volume.", labels=[HashedLabel("volume")]
+        )
         used = GaugeMetricFamily(
-            "pyswarm_volume_used_bytes", "Used part of a volume's size, snapshots included.", labels=["volume"]
+            "pyswarm_volume_used_bytes",
+            "Used part of a volume's size, snapshots included.",
+            labels=[HashedLabel("volume")],
         )
         for volume, used_bytes in self._used:
             size.add_metric([volume.name], volume.size_bytes)

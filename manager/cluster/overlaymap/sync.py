@@ -13,6 +13,7 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.manager.cluster.overlaymap.bursts import may_wait
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
@@ -55,7 +56,7 @@ class OverlaySyncMetrics:
             "pyswarm_overlaysync_up_to_date", "1 while etcd holds what the store says", registry=collectors
         )
         self.entries = Counter(
-            "pyswarm_overlaysync_entries", "Entries written to etcd", ["op"], registry=collectors
+            "pyswarm_overlaysync_entries", "Entries written to etcd", [PublicLabel("op")], registry=collectors
         )
 
 

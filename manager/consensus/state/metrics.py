@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types import TaskState
 from pyswarm.manager.consensus.state.store import Store
@@ -25,7 +26,7 @@ class StoreMetrics(ContainedCollector):
     def compute(self) -> Iterable[GaugeMetricFamily]:
         """Yields the store's metrics, counted from its current state."""
         view = self._store.view
-        objects = GaugeMetricFamily("pyswarm_store_objects", "Objects in the store", labels=["kind"])
+        objects = GaugeMetricFamily("pyswarm_store_objects", "Objects in the store", labels=[PublicLabel("kind")])
         for table in (
             view.nodes,
             view.services,
@@ -38,7 +39,7 @@ class StoreMetrics(ContainedCollector):
         yield objects
         yield GaugeMetricFamily("pyswarm_store_index", "Index of the last log entry applied", value=view.index)
         states: Counter[str] = Counter(task.status.state.value for task in tuple(view.tasks.values()))
-        tasks = GaugeMetricFamily("pyswarm_tasks", "Tasks by observed state", labels=["state"])
+        tasks = GaugeMetricFamily("pyswarm_tasks", "Tasks by observed state", labels=[PublicLabel("state")])
         for state in TaskState:
             tasks.add_metric([state.value], states[state.value])
         yield tasks

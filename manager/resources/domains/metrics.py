@@ -8,6 +8,7 @@ from prometheus_client.core import GaugeMetricFamily
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import Containment
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_status import DomainState, DomainStatus
@@ -54,7 +55,9 @@ def domain_metrics(
         if service.endpoint.domains:
             with Containment("metrics.domains", FailedObject("service", service.id)):
                 found.extend(statuses.of(service))
-    states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
+    states = GaugeMetricFamily(
+        "pyswarm_domains", "Domains by their state in 'domain ls'", labels=(PublicLabel("state"),)
+    )
     counts: Counter[str] = Counter()
     for status in found:
         # A service that was stopped on purpose must not fire an alert.

@@ -23,6 +23,7 @@ from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, Containment
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.runtime.tcp_probe import tcp_probe
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.security.tls import PeerIdentity
@@ -121,7 +122,9 @@ class Dispatcher:
         self._withdrawals = withdrawals
         self._router = Router(store, self._sessions, withdrawals, self._removed)
         self._sessions_gauge = Gauge("pyswarm_dispatcher_sessions", "Open agent sessions", registry=collectors)
-        self._nodes_gauge = Gauge("pyswarm_dispatcher_nodes", "Nodes by state", ("state",), registry=collectors)
+        self._nodes_gauge = Gauge(
+            "pyswarm_dispatcher_nodes", "Nodes by state", (PublicLabel("state"),), registry=collectors
+        )
         self._heartbeats = Counter(
             "pyswarm_dispatcher_heartbeats_total", "Heartbeats answered", registry=collectors
         )
@@ -129,7 +132,10 @@ class Dispatcher:
             "pyswarm_dispatcher_status_updates_total", "Task statuses reported by agents", registry=collectors
         )
         self._assignments = Counter(
-            "pyswarm_dispatcher_assignments_total", "Assignment changes sent", ("kind",), registry=collectors
+            "pyswarm_dispatcher_assignments_total",
+            "Assignment changes sent",
+            (PublicLabel("kind"),),
+            registry=collectors,
         )
 
     async def run(self) -> None:

@@ -13,6 +13,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_end
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Task, timestamp
 from pyswarm.common.types.failures import FailedObject
@@ -101,7 +102,7 @@ class OperationLoop(StoreLoop):
         self._ended = Counter(
             "pyswarm_operations_total",
             "Long operations that have ended while this manager led",
-            ("kind", "result"),
+            (PublicLabel("kind"), PublicLabel("result")),
             registry=collectors,
         )
 

@@ -6,6 +6,7 @@ from prometheus_client import CollectorRegistry, Counter
 from prometheus_client.core import GaugeMetricFamily
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.metric_labels import HashedLabel, PublicLabel
 from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types.sync_status import SyncStatus
 from pyswarm.manager.consensus.state import Store
@@ -20,7 +21,10 @@ class StandbyMetrics(ContainedCollector):
         self._store = store
         self._clock = clock
         self.rounds = Counter(
-            "pyswarm_standby_rounds_total", "Replication rounds by result", ("result",), registry=collectors
+            "pyswarm_standby_rounds_total",
+            "Replication rounds by result",
+            (PublicLabel("result"),),
+            registry=collectors,
         )
         self.sent_bytes = Counter(
             "pyswarm_standby_sent_bytes_total", "Bytes that completed rounds have sent", registry=collectors
@@ -35,17 +39,17 @@ class StandbyMetrics(ContainedCollector):
         ages = GaugeMetricFamily(
             "pyswarm_standby_age_seconds",
             "Age of a volume's standby; infinite until its first copy is complete",
-            labels=("volume", "node_id"),
+            labels=(HashedLabel("volume"), PublicLabel("node_id")),
         )
         states = GaugeMetricFamily(
             "pyswarm_standby_sync_state",
             "1 for the present state of a volume's synchronous standby",
-            labels=("volume", "node_id", "state"),
+            labels=(HashedLabel("volume"), PublicLabel("node_id"), PublicLabel("state")),
         )
         lacking = GaugeMetricFamily(
             "pyswarm_standby_out_of_sync_bytes",
             "What the resynchronization of a synchronous standby has yet to send",
-            labels=("volume", "node_id"),
+            labels=(HashedLabel("volume"), PublicLabel("node_id")),
         )
         for volume in tuple(self._store.view.volumes.values()):
             if volume.settings.is_synchronous:

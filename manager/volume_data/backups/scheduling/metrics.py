@@ -7,6 +7,7 @@ from prometheus_client.core import GaugeMetricFamily
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import Containment
+from pyswarm.common.runtime.metric_labels import HashedLabel, PublicLabel
 from pyswarm.common.runtime.metrics import ContainedCollector
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.operation import OperationState
@@ -37,7 +38,7 @@ def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
     volume's data is last known to have been in a backup (or else the volume's age), the schedule's interval if
     there is a schedule, and whether the latest attempt failed.
     """
-    labels = ("host", "volume")
+    labels = (PublicLabel("host"), HashedLabel("volume"))
     age = GaugeMetricFamily(
         "pyswarm_volume_backup_age_seconds", "Age of the latest backup, or else of the volume", labels=labels
     )
