@@ -12,7 +12,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def mount_tmpfs(directory: Path, options: str, *, can_execute: bool = False) -> None:
-    """Mounts a tmpfs that stays out of swap, where the kernel can do that. Raises OSError."""
+    """Mounts a tmpfs that stays out of swap. Before Linux 6.4, that depends on ``MemorySwapMax=0`` in the systemd
+    unit of the process that writes the files. Raises OSError.
+    """
     flags = _MS_NOSUID | _MS_NODEV | (0 if can_execute else _MS_NOEXEC)
     try:
         _mount(directory, flags, f"{options},noswap")

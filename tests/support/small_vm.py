@@ -18,7 +18,8 @@ runpy.run_path(sys.argv[1])
 for module in list(sys.modules.values()):
     print(vars(module).get("__file__") or "", vars(module).get("__cached__") or "", sep="\\n")
 for name in ("cryptography", "pyroute2", "encodings", "concurrent"):  # these import further modules when used
-    print(*pathlib.Path(sys.modules[name].__path__[0]).rglob("*.py*"), sep="\\n")
+    if name in sys.modules:
+        print(*pathlib.Path(sys.modules[name].__path__[0]).rglob("*.py*"), sep="\\n")
 print(*(line.split()[-1] for line in open("/proc/self/maps")), sep="\\n")
 """
 _BOOT = "-accel tcg -cpu max -m 768 -nodefaults -nic none -display none -serial stdio -no-reboot"

@@ -171,6 +171,8 @@ def check_priority(manager: Machine, worker: Machine) -> None:
     assert sorted(shown) == ["CPUWeight=500", "ControlGroup=/pyswarmd.service", "IOWeight=500"], shown
     shown = worker.sh("systemctl show -p ControlGroup -p CPUWeight -p IOWeight pyswarm-large-jobs").split()
     assert sorted(shown) == ["CPUWeight=5", "ControlGroup=/pyswarm-large-jobs.service", "IOWeight=5"], shown
+    shown = worker.sh("systemctl show --value -p MemorySwapMax pyswarmd pyswarm-jobs pyswarm-large-jobs").split()
+    assert shown == ["0", "0", "0"], shown
     worker.sh(f"printf '%s' '{RECORDING_RESTIC}' >/usr/local/bin/restic && chmod +x /usr/local/bin/restic")
     manager.sh("pyswarm volume backup data")
     seen = worker.sh("rm /usr/local/bin/restic && grep -v '^[1-9]' /tmp/restic | sort -u").split()
