@@ -116,6 +116,8 @@ def fetch_all_wheels() -> None:
         fetch_wheels(WHEELS, python_version)
         for release in (OLDER, PREVIOUS):
             fetch_wheels_of_release(WHEELS, python_version, release.directory)
+    # pipx installs these for itself.
+    run(sys.executable, "-m", "pip", "download", "-q", "--dest", str(WHEELS), "pip", "wheel")
 
 
 def upgrade(story: Story) -> None:
