@@ -142,7 +142,7 @@ class OverlayParts:
             holder_socket=dns_holder_socket,
             resolv_conf=resolv_conf,
             upstream_dns=upstream_dns,
-            network_names=lambda: (network.name for network in self.forwarding.attached),
+            attached=lambda: self.forwarding.attached,
             saved=saved_names,
         )
         self.vips = VipService(

@@ -168,6 +168,7 @@ def local(network: Network) -> LocalNetwork:
         gateway=network.gateway,
         mtu=network.mtu,
         transport=network.transport,
+        internal=network.spec.internal,
     )
 
 

@@ -3,9 +3,11 @@
 - A client finds only the names on its own networks, and gets the addresses on one of these networks.
 - A service's name or alias resolves to its virtual IP or, without one, to its ready tasks. ``tasks.NAME`` resolves
   to its ready tasks.
+- The services and containers that have a name are ranked, and only those of the best rank on the client's networks
+  are returned. The client's own stack comes first, so that another stack's ``db`` does not take its requests.
 - A user who may manage only certain stacks must not get the requests of other stacks by choosing an alias or a
-  hostname. So the services and containers that have a name are ranked, and only those of the best rank on the
-  client's networks are returned. In a swarm without such users, all have the same rank.
+  hostname. So the names in these stacks come last.
+- A name that several stacks have is not answered until the state lists the client, and so tells its stack.
 - A container's names and hostnames resolve to its address, but a service of the same rank with the same name on
   that network takes precedence.
 - On an isolated network, a client finds only what it may reach. If it finds a name there, the holders in its own
@@ -27,11 +29,11 @@ from pyswarm.common.types import NetworkTransport
 from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
 from pyswarm.overlay.state.index import TermIndex
-from pyswarm.overlay.state.isolation import Standing, project_of, standing_of
+from pyswarm.overlay.state.isolation import Standing, party_of, project_of, standing_of
 from pyswarm.overlay.state.peers import PeerAddrs, stack_of, starting_peers
 
 A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
-NOERROR, NXDOMAIN = 0, 3
+NOERROR, SERVFAIL, NXDOMAIN = 0, 2, 3
 _REVERSE = ("in-addr", "arpa")
 _MAX_LABEL_BYTES, _MAX_NAME_BYTES = 63, 253
 _NOTHING = OverlayState()
@@ -45,21 +47,23 @@ class Answer(msgspec.Struct, frozen=True):
 
     With neither of them and NOERROR, the name exists but has no record of the requested type. ``virtual`` is true
     if a service's virtual IP is among the addresses. Such an address works only once the nftables table that
-    translates virtual IPs is loaded in the client's container.
+    translates virtual IPs is loaded in the client's container. ``lacks_client`` marks a failure that ends as soon
+    as the state lists the client.
     """
 
     addrs: tuple[str, ...] = ()
     virtual: bool = False
     name: str = ""
     rcode: int = NOERROR
+    lacks_client: bool = False
 
 
 class _Rank(IntEnum):
     """The precedence among services and containers that have the same DNS name, from the point of view of one
     client. A lower value wins.
 
-    It keeps an isolated stack (a stack of a limited user) from capturing other stacks' requests with an alias or
-    hostname.
+    It keeps a stack's requests within the stack, and keeps an isolated stack (a stack of a limited user) from
+    capturing other stacks' requests with an alias or hostname.
     """
 
     OWN_STACK = auto()
@@ -157,9 +161,9 @@ class ClusterNames:
         """Returns the addresses of the services and containers that have the DNS name ``name``, grouped by their
         precedence (`_Rank`) for a client.
 
-        ``client_stack`` is the client's stack if that is isolated (it belongs to a user who may manage only
-        certain stacks), and otherwise empty. The client's own stack comes first, and aliases in other isolated
-        stacks come last. ``peers_of`` is the client's stack if the client reaches starting tasks of that stack.
+        ``client_stack`` is the client's stack, or empty if it has none. The client's own stack comes first, and
+        aliases in other isolated stacks come last. ``peers_of`` is the client's stack if the client reaches
+        starting tasks of that stack.
         What the client's ``standings`` keep it from reaching is left out.
         """
         ranked = self._cache.get((name, client_stack, peers_of, standings))
@@ -170,7 +174,7 @@ class ClusterNames:
 
             def rank_of(holder: ServiceEntry | EndpointEntry) -> _Rank:
                 is_preferred = bool(preferred) and project_of(self._state, holder) in preferred
-                return _Rank.OWN_STACK if is_preferred else _rank(holder, name, client_stack)
+                return _Rank.OWN_STACK if is_preferred else _rank(self._state, holder, name, client_stack)
 
             for service in services:
                 holders[rank_of(service)][0].append(service)
@@ -317,7 +321,9 @@ class ClusterNames:
         if qtype not in (A, AAAA, MX, ANY) and not may_be_ours(labels):
             return None
         client = self._endpoint_at(own_addrs, networks)
-        stack = (client.isolated_stack or "") if client is not None else ""
+        if client is None and own_addrs and self._is_in_several_stacks(labels, networks):
+            return Answer(rcode=SERVFAIL, lacks_client=True)
+        stack = _stack_name(self._state, client) if client is not None else ""
         own_stack = stack_of(self._state, client)
         peers_of = own_stack if own_stack in self._peers else None
         standings = self._standings(networks, own_addrs)
@@ -331,6 +337,17 @@ class ClusterNames:
             if (answer := self._addresses(records, searched, own_addrs)) is not None:
                 return answer if qtype in (A, ANY) else Answer()
         return None
+
+    def _is_in_several_stacks(self, labels: Sequence[str], networks: frozenset[str]) -> bool:
+        """Returns whether more than one stack has a queried name on these networks. Whatever is outside of any
+        stack counts as one stack.
+        """
+        holders: list[ServiceEntry | EndpointEntry] = []
+        for name, named_networks in self._interpretations(labels):
+            searched = networks if named_networks is None else networks & named_networks
+            holders += [s for s in self._services[name] if any(p.network_id in searched for p in s.networks)]
+            holders += [endpoint for endpoint in self._endpoints[name] if endpoint.network_id in searched]
+        return len({_stack_name(self._state, holder) for holder in holders}) > 1
 
     def _endpoint_at(self, addrs: Collection[str], networks: frozenset[str]) -> EndpointEntry | None:
         """Returns the endpoint that has one of ``addrs`` on one of ``networks``."""
@@ -391,11 +408,16 @@ class ClusterNames:
         return ""
 
 
-def _rank(holder: ServiceEntry | EndpointEntry, name: str, client_stack: str) -> _Rank:
+def _stack_name(state: OverlayState, holder: ServiceEntry | EndpointEntry) -> str:
+    """Returns the stack of a service or container, or an empty string if it has none."""
+    return holder.isolated_stack or party_of(state, holder).stack
+
+
+def _rank(state: OverlayState, holder: ServiceEntry | EndpointEntry, name: str, client_stack: str) -> _Rank:
+    if client_stack and _stack_name(state, holder) == client_stack:
+        return _Rank.OWN_STACK
     if not holder.isolated_stack:
         return _Rank.NOT_ISOLATED
-    if holder.isolated_stack == client_stack:
-        return _Rank.OWN_STACK
     own_names = (holder.name.lower(),) if isinstance(holder, ServiceEntry) else _task_names(holder)
     return _Rank.SERVICE_NAME if name in own_names else _Rank.ALIAS
 

@@ -2,8 +2,9 @@
 
 - A server is asked from the container's network namespace, as Docker Engine does. So it may be on the container's
   loopback device, on one of its networks, or behind its VPN.
-- A server that the container cannot reach is then asked from the host. That serves containers on internal
-  networks, and files that name a server on the host's loopback device.
+- A server that the container cannot reach is then asked from the host. That serves files that name a
+  server on the host's loopback device.
+- No server is asked from the host for a container that has only internal networks.
 - A server on one of the container's overlay networks is never asked from the host. All hosts have the same address
   on such a network, so the response would not leave the server's own host.
 - An address at which the container reaches pyswarm's resolver is asked only from the host, or the query would go
@@ -34,6 +35,11 @@ def way_to(addr: str, networks: Sequence[NetworkEntry], in_container: NewSocket 
     # and the host's server of that address is another program.
     is_loopback = ipaddress.ip_address(addr).is_loopback
     return ContainerServer(addr, in_container, TIMEOUT_S if is_loopback else HOST_AFTER_S)
+
+
+def only_from_container(servers: Sequence[ContainerServer]) -> list[ContainerServer]:
+    """Returns the ``servers`` that can be asked from the container, changed so that the host never asks them."""
+    return [ContainerServer(server.addr, server.in_container) for server in servers if server.in_container]
 
 
 def is_encrypted(addr: str, networks: Sequence[NetworkEntry]) -> bool:

@@ -7,6 +7,9 @@ on the host. From there the query goes to the container's own name servers or, i
 name that looks like a service's is not sent to those servers for a client on an encrypted network
 (`Resolver._would_leak`), unless the server is on such a network too.
 
+The host asks no name server for a container that has only internal networks, as a query would be a way out for
+data (CVE-2024-29018). That container's own name servers are asked only from the container, as Docker Engine does.
+
 `overlay.dns.own_servers` decides from where a container's own name servers are asked.
 """
 
@@ -24,10 +27,10 @@ from pyswarm.overlay.dns.answers import NXDOMAIN, A, Answer, ClusterNames, may_b
 from pyswarm.overlay.dns.index import NameIndex
 from pyswarm.overlay.dns.messages import DnsQuery
 from pyswarm.overlay.dns.metrics import DnsMetrics
-from pyswarm.overlay.dns.own_servers import is_encrypted, way_to
+from pyswarm.overlay.dns.own_servers import is_encrypted, only_from_container, way_to
 from pyswarm.overlay.dns.upstream import NewSocket, Upstream
 from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
-from pyswarm.overlay.types.network import RESOLVER_NAME
+from pyswarm.overlay.types.network import RESOLVER_NAME, LocalNetwork
 
 #: The name with which `probe.py` tests the path of a query.
 TEST_LABELS = tuple(RESOLVER_NAME.split("."))
@@ -64,8 +67,8 @@ class Resolver:
     """Answers the DNS queries of this host's containers from the cluster's state, and forwards other queries to
     upstream name servers.
 
-    A query's ``source`` is the address that it comes from, or a registered container's ID. ``network_names``
-    returns the names of this host's networks.
+    A query's ``source`` is the address that it comes from, or a registered container's ID. ``attached`` returns
+    this host's networks, which are known before the cluster's state.
     """
 
     def __init__(
@@ -75,13 +78,13 @@ class Resolver:
         *,
         own_addr: str,
         hold_s: float = HOLD_S,
-        network_names: Callable[[], Iterable[str]] = tuple,
+        attached: Callable[[], Iterable[LocalNetwork]] = tuple,
     ) -> None:
         self._upstream = upstream
         self._metrics = metrics
         self._own_addr = own_addr
         self._hold_s = hold_s
-        self._network_names = network_names
+        self._attached = attached
         self._state: OverlayState | None = None
         #: Whether a name that ``_state`` lacks may count as unknown.
         self._is_complete = False
@@ -174,7 +177,7 @@ class Resolver:
         the query has to wait or be forwarded, which `answer` does.
         """
         answer = self._answer(query, source)
-        if answer is None or (answer.virtual and self._is_loading(source)):
+        if answer is None or answer.lacks_client or (answer.virtual and self._is_loading(source)):
             return None
         return self._write(query, answer)
 
@@ -250,7 +253,8 @@ class Resolver:
         """Returns whether the engine's response ``packet`` is a failure for a client on internal networks only.
 
         Some engines forward no query of such a container, not even to this resolver. That was the first fix of
-        CVE-2024-29018, which 25.0.5, 26.0 and Debian 12's 20.10 have.
+        CVE-2024-29018, which 25.0.5, 26.0 and Debian 12's 20.10 have. The container's own name servers have then
+        not been asked yet.
         """
         client = self._client(source)
         return client is not None and not client.egress_addr and messages.rcode_of(packet) == messages.SERVFAIL
@@ -264,11 +268,15 @@ class Resolver:
         return messages.rcode_of(packet) in (NXDOMAIN, messages.SERVFAIL) and self._ends_in_network_name(query)
 
     def _ends_in_network_name(self, query: DnsQuery) -> bool:
-        endings = tuple(f".{name.lower()}" for name in self._network_names())
+        endings = tuple(f".{network.name.lower()}" for network in self._attached())
         return ".".join(query.labels).endswith(endings)
 
     async def _forward(self, query: DnsQuery, source: str, *, tcp: bool) -> bytes:
         client = self._client(source)
+        is_internal = client is not None and self._has_only_internal_networks(client)
+        if not is_internal and self._may_come_from_internal_network(source):
+            # The engine asks again by the default route, if the container has one.
+            return messages.failure(query)
         servers = []
         if client is not None:
             networks, addrs = self._known_networks(client), client.upstreams
@@ -278,12 +286,45 @@ class Resolver:
                     return self._write(query, Answer(rcode=NXDOMAIN))
             in_container = self.sockets_in(self._client_ids.get(source, source)) if addrs else None
             servers = [way_to(addr, networks, in_container) for addr in addrs]
+        if is_internal:
+            servers = only_from_container(servers)
+            if not servers:
+                return messages.failure(query)
         self._metrics.forwarded.inc()
         packet = await self._upstream.ask(query, tcp=tcp, servers=servers)
         if packet is None:
             self._metrics.unanswered.inc()
             return messages.failure(query)
         return packet
+
+    def _internal_subnets(self) -> dict[str, str]:
+        """Returns the subnets of the internal networks, by network ID."""
+        known = self._state.networks.values() if self._state is not None else ()
+        networks: list[NetworkEntry | LocalNetwork] = [*known, *self._attached()]
+        return {network.network_id: network.subnet for network in networks if network.internal}
+
+    def _has_only_internal_networks(self, client: _Client) -> bool:
+        if client.egress_addr or not client.networks:
+            return False
+        return client.networks <= self._internal_subnets().keys()
+
+    def _may_come_from_internal_network(self, source: str) -> bool:
+        """Returns whether ``source`` is an address on an internal network, or nothing is known yet to rule that
+        out. The address counts and not its client, because a container can forge a neighbour's address.
+        """
+        try:
+            addr = ipaddress.ip_address(source)
+        except ValueError:
+            return False  # The source is a client's ID.
+        if self._is_unplaced(source):
+            return True
+        return any(addr in ipaddress.ip_network(subnet) for subnet in self._internal_subnets().values())
+
+    def _is_unplaced(self, source: str) -> bool:
+        """Returns whether nothing tells yet on which network ``source`` is: there is no state, no client has the
+        address, and the agent has not attached this host to its networks.
+        """
+        return self._state is None and self._networks_of(source) is None and not list(self._attached())
 
     def _known_networks(self, client: _Client) -> list[NetworkEntry]:
         known = self._state.networks if self._state is not None else {}
@@ -305,18 +346,22 @@ class Resolver:
 
     def _must_wait(self, query: DnsQuery, source: str) -> bool:
         """Returns whether the query should wait, because its answer may depend on something that is not known yet:
-        the cluster's state, which container asks, its project, or whether its virtual IPs work.
+        the cluster's state, which container asks, its stack, or whether its virtual IPs work.
         """
         names = self._current()
+        if self._is_unplaced(source):
+            return True
         if self._networks_of(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
         if names is None or not (self._is_complete or names.concerns(query.labels)):
             return may_be_ours(query.labels)
         client = self._client(source)
-        if client and names.lacks_client(client.networks, client.addrs) and self._answer(query, source) is None:
+        answer = self._answer(query, source)
+        if client and names.lacks_client(client.networks, client.addrs) and answer is None:
             return names.concerns(query.labels)
+        if answer is not None and answer.lacks_client:
+            return True
         if self._is_loading(source):
-            answer = self._answer(query, source)
             return answer is not None and answer.virtual
         return self._networks_of(source) is None and names.concerns(query.labels)
 

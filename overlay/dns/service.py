@@ -20,7 +20,7 @@ from pyswarm.overlay.dns.upstream import PORT, ResolvConf, Upstream
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.loops.part import OverlayPart
-from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
+from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT, LocalNetwork
 
 log = get_logger("dns")
 
@@ -41,7 +41,7 @@ class NameService(OverlayPart):
     - ``upstream_dns``, if not empty, are asked instead of the name servers in ``resolv_conf``.
     - ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts.
       The holder of the sockets in containers listens in the same directory.
-    - ``network_names`` returns the names of the cluster networks that this host is attached to.
+    - ``attached`` returns the cluster networks that this host is attached to.
     - ``saved`` keeps the names for the next daemon, and has those of the previous daemon.
     """
 
@@ -57,7 +57,7 @@ class NameService(OverlayPart):
         holder_socket: Path | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
-        network_names: Callable[[], Iterable[str]] = tuple,
+        attached: Callable[[], Iterable[LocalNetwork]] = tuple,
         saved: SavedNames | None = None,
     ) -> None:
         metrics = DnsMetrics(collectors)
@@ -67,7 +67,7 @@ class NameService(OverlayPart):
         self._saved = saved
         given = [(server, PORT) for server in upstream_dns]
         servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
-        self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, network_names=network_names)
+        self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, attached=attached)
         holder_path = None if holder_socket is None else holder_socket.with_name(_CONTAINERS_HOLDER)
         self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path)
         self._server = DnsServer(self._resolver, metrics, addr, port, holder_socket)

@@ -38,6 +38,10 @@ _NAMES_ONLY: Final = NftChain((f"ip daddr {RESOLVER_ADDR} {_NAMES} accept", "dro
 _NAMES_TO_RESOLVER: Final = (
     f'iifname "pswb*" iifname @internal fib daddr type local {_NAMES} dnat to {RESOLVER_ADDR}'
 )
+#: The resolver tells by the source address that a query comes from an internal network, and must not be forwarded.
+_FORGED_QUERIES: Final = (
+    f'iifname "pswb*" iifname @internal {_NAMES} fib daddr type local fib saddr . iif oif missing drop'
+)
 #: Containers of different networks share the egress bridge. Connections to them through it are accepted only for
 #: ports that the cluster or the engine publishes.
 THROUGH_EGRESS_BRIDGE: Final = f'ct state new oifname "{EGRESS_DEVICE}" ct status & dnat == 0 drop'
@@ -96,7 +100,7 @@ def guard_table(
         names.GUARD_TABLE,
         {
             # This chain runs before published ports are forwarded, as one of them may be port 53.
-            "ask": NftChain((_NAMES_TO_RESOLVER,), "nat hook prerouting priority -106"),
+            "ask": NftChain((_FORGED_QUERIES, _NAMES_TO_RESOLVER), "nat hook prerouting priority -106"),
             "arrive": NftChain(
                 (*frames.input, f"{arrives} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
             ),

@@ -38,6 +38,7 @@ class LocalNetwork(msgspec.Struct, frozen=True):
     gateway: str
     mtu: int
     transport: NetworkTransport = NetworkTransport.VXLAN
+    internal: bool = False
 
 
 def bridge_name(vni: int) -> str:

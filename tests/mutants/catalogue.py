@@ -47,6 +47,7 @@ import of_local_data
 import of_log
 import of_managers
 import of_mounts
+import of_names
 import of_nat
 import of_operations
 import of_orchestrator
@@ -170,4 +171,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_status.MUTANTS,
     *of_bad_objects_on_hosts.MUTANTS,
     *of_supervision.MUTANTS,
+    *of_names.MUTANTS,
 )

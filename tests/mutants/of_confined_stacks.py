@@ -182,7 +182,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "own-stack-first",
         "a stack's names resolve to its own services",
         "_rank",
-        "if holder.isolated_stack == client_stack:",
+        "if client_stack and _stack_name(state, holder) == client_stack:",
         "if False:",
         _RANKS,
     ),

@@ -295,11 +295,6 @@ DIFFERENCES: dict[str, Difference] = {
         "write the full name, or add the domain to dns_search",
         affects=_without_notice,
     ),
-    "internal-lookup": Difference(
-        "All networks of a service are `internal`. No notice is printed",
-        "still resolves external names, so it could leak data through DNS queries",
-        affects=_without_notice,
-    ),
     # Networks
     "interfaces": Difference(
         "A program uses `eth0` or the address of its default route to talk to its peers. `up` warns only if the "

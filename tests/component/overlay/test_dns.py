@@ -25,7 +25,7 @@ from pyswarm.overlay.dns.resolver import HOLD_S, Resolver
 from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import Server, Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
-from pyswarm.overlay.types.network import RESOLVER_NAME
+from pyswarm.overlay.types.network import RESOLVER_NAME, LocalNetwork
 
 ADDR = "127.53.53.53"
 CLIENT = "127.0.7.1"
@@ -42,6 +42,10 @@ def state(count: int = 2, ready: bool = True) -> OverlayState:
     return OverlayState(
         networks={"n1": NetworkEntry("n1", "app", 4097, "10.0.0.0/16", "10.0.0.1", 1450)}, endpoints=endpoints
     )
+
+
+def attached(name: str) -> LocalNetwork:
+    return LocalNetwork("n1", name, 4097, "10.0.0.0/16", "10.0.0.1", 1450)
 
 
 class HostServer(asyncio.DatagramProtocol):
@@ -297,6 +301,7 @@ async def test_before_the_first_state_a_name_of_the_cluster_gets_a_temporary_err
     speed = 4
     fresh = Bench(HOLD_S / speed)
     fresh.servers = bench.servers
+    fresh.resolver.set_client("task", [CLIENT], ["n1"])
     await fresh.server.start()
     try:
         began_s = time.monotonic()
@@ -398,7 +403,7 @@ async def ask_as_task(resolver: Resolver, engine: Upstream, name: str) -> DNSRec
     ("egress_addr", "name", "expected"),
     [("", "example.com", ["192.0.2.1"]), ("", RESOLVER_NAME, [ADDR]), ("172.18.0.2", "example.com", [])],
 )
-async def test_only_an_internal_container_is_answered_when_its_engine_forwards_nothing(
+async def test_only_a_container_without_egress_is_answered_when_its_engine_forwards_nothing(
     bench: Bench, egress_addr: str, name: str, expected: list[str]
 ) -> None:
     bench.resolver.update(state(1))
@@ -437,7 +442,9 @@ async def test_a_name_that_the_saved_state_lacks_waits_for_the_managers(bench: B
 
 
 async def test_an_external_name_that_has_waited_for_the_first_state_is_forwarded(bench: Bench) -> None:
-    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["com"], hold_s=5.0)
+    resolver = Resolver(
+        bench.upstream, DnsMetrics(None), own_addr=ADDR, attached=lambda: [attached("com")], hold_s=5.0
+    )
     resolver.set_client("task", [CLIENT], ["n1"])
 
     asking = asyncio.ensure_future(ask_as_task(resolver, FailingEngine(tuple), "example.com"))
@@ -452,7 +459,9 @@ async def test_an_external_name_that_has_waited_for_the_first_state_is_forwarded
 async def test_before_the_first_state_only_external_names_pass_an_engine_that_forwards_nothing(
     bench: Bench, name: str
 ) -> None:
-    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=5.0)
+    resolver = Resolver(
+        bench.upstream, DnsMetrics(None), own_addr=ADDR, attached=lambda: [attached("App")], hold_s=5.0
+    )
     resolver.set_client("task", [CLIENT], ["n1"])
     ask = partial(ask_as_task, resolver, FailingEngine(tuple))
 
@@ -469,7 +478,7 @@ async def test_before_the_first_state_the_engine_does_not_deny_a_name_of_the_clu
     bench: Bench, name: str
 ) -> None:
     resolver = Resolver(
-        Upstream(tuple), DnsMetrics(None), own_addr=ADDR, network_names=lambda: ["App"], hold_s=5.0
+        Upstream(tuple), DnsMetrics(None), own_addr=ADDR, attached=lambda: [attached("App")], hold_s=5.0
     )
     resolver.set_client("task", [CLIENT], ["n1"])
     ask = partial(ask_as_task, resolver, bench.upstream)
@@ -489,3 +498,83 @@ async def test_a_bug_in_one_answer_is_recorded_for_its_service(
     plant_bug(monkeypatch, ClusterNames, "_find", "'web.1'")
     assert (await bench.ask("web.1")).header.rcode == messages.SERVFAIL
     assert (addrs(await bench.ask("web.2")), failing_objects()) == (["10.0.0.3"], {("service", "id")})
+
+
+_INTERNAL = NetworkEntry("inner", "inner", 4098, "127.0.7.0/24", "127.0.7.254", 1450, internal=True)
+_EGRESS_ADDR = "127.0.8.1"
+
+
+def with_internal_network() -> OverlayState:
+    return OverlayState(networks={**state().networks, "inner": _INTERNAL})
+
+
+@pytest.mark.parametrize("has_state", [True, False])
+async def test_no_query_of_an_internal_network_reaches_the_hosts_name_server(
+    bench: Bench, has_state: bool
+) -> None:
+    local = LocalNetwork("inner", "inner", 4098, _INTERNAL.subnet, _INTERNAL.gateway, 1450, internal=True)
+    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, hold_s=0.01, attached=lambda: [local])
+    if has_state:
+        resolver = bench.resolver
+        resolver.update(with_internal_network())
+    resolver.set_client("task", [CLIENT], ["inner"])
+    query = messages.read(DNSRecord.question("example.com").pack(), tcp=False)
+    assert isinstance(query, messages.DnsQuery)
+
+    assert (await ask_as_task(resolver, FailingEngine(tuple), "example.com")).header.rcode == messages.SERVFAIL
+    for source in (CLIENT, STRANGER):
+        for tcp in (False, True):
+            assert messages.rcode_of(await resolver.answer(query, source, tcp=tcp)) == messages.SERVFAIL
+    assert bench.host.asked == []
+    assert addrs(await ask_as_task(resolver, FailingEngine(tuple), RESOLVER_NAME)) == [ADDR]
+
+
+async def test_an_unknown_address_is_not_forwarded_for_before_the_first_state(bench: Bench) -> None:
+    resolver = Resolver(bench.upstream, DnsMetrics(None), own_addr=ADDR, hold_s=0.01)
+    query = messages.read(DNSRecord.question("example.com").pack(), tcp=False)
+    assert isinstance(query, messages.DnsQuery)
+    await resolver.answer(query, STRANGER, tcp=False)
+    assert bench.host.asked == []
+
+
+async def test_a_container_with_a_way_out_resolves_external_names_by_that_way(bench: Bench) -> None:
+    bench.resolver.update(with_internal_network())
+    bench.resolver.set_client("task", [CLIENT], ["inner", "n1"], egress_addr=_EGRESS_ADDR)
+    assert addrs(await bench.ask("example.com", source=CLIENT)) == []
+    assert addrs(await bench.ask("example.com", source=_EGRESS_ADDR)) == ["192.0.2.1"]
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+async def test_the_own_name_server_of_an_internal_container_is_asked_only_from_the_container(
+    bench: Bench, is_reachable: bool
+) -> None:
+    async def in_container(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+        if not is_reachable:
+            raise OSError(errno.ENETUNREACH, "Network is unreachable")
+        return socket.socket(family, kind)
+
+    server_addr, bench.upstream.port = bench.servers[0]
+    bench.resolver.sockets_in = lambda _client_id: in_container
+    bench.resolver.update(with_internal_network())
+    bench.resolver.set_client("task", [CLIENT], ["inner"], [server_addr])
+    await bench.ask("example.com")
+    assert bench.host.asked == (["example.com."] if is_reachable else [])
+
+
+@pytest.mark.parametrize("bench", [5.0], indirect=True)
+async def test_a_name_of_two_stacks_waits_until_the_state_tells_the_clients_stack(bench: Bench) -> None:
+    services = {
+        stack: ServiceEntry(stack, f"{stack}_db", (ServiceNetwork("n1", vip, ("db",)),), stack=stack)
+        for stack, vip in (("shop", "10.0.9.1"), ("wiki", "10.0.9.2"))
+    }
+    unlisted = OverlayState(networks=state().networks, services=services)
+    bench.resolver.tables_loaded("task")
+    bench.resolver.update(unlisted)
+    asking = asyncio.ensure_future(bench.ask("db"))
+    await bench.until("held_total", 1)
+    assert addrs(await bench.ask("shop_db")) == ["10.0.9.1"]
+    assert not asking.done()
+
+    task = EndpointEntry("task", "n1", CLIENT, "", "node", "wiki", "wiki_db", 1)
+    bench.resolver.update(msgspec.structs.replace(unlisted, endpoints={("n1", "task"): task}))
+    assert addrs(await asking) == ["10.0.9.2"]

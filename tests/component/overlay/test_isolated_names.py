@@ -81,12 +81,12 @@ def test_the_own_project_comes_before_a_shared_service_even_on_another_network()
     ]
 
 
-def test_other_networks_and_the_mode_report_change_no_name() -> None:
+def test_other_networks_and_the_mode_report_hide_no_name() -> None:
     names = ClusterNames(state())
-    assert resolve(names, "wiki_web", "queue") == {"wiki_queue", "blog_queue"}
+    assert resolve(names, "wiki_web", "queue") == {"wiki_queue"}
     assert resolve(names, "wiki_web", "blog_web") == {"blog_web"}
     names.follow(state(IsolationMode.REPORT))
-    assert resolve(names, "shop_web", "db") == {"shop_db", "blog_db"}
+    assert resolve(names, "shop_web", "blog_db") == {"blog_db"}
 
 
 def test_a_reverse_lookup_names_no_other_project() -> None:

@@ -147,12 +147,7 @@ _NAMES = [
         OUTSIDE_ADDRESS,
         ("short-name", "NXDOMAIN"),
     ),
-    Check(
-        "an external name on an internal network",
-        lambda t: t.lookup("closed", OUTSIDE_NAME),
-        "SERVFAIL",
-        ("internal-lookup", OUTSIDE_ADDRESS),
-    ),
+    Check("an external name on an internal network", lambda t: t.lookup("closed", OUTSIDE_NAME), "SERVFAIL"),
 ]
 
 _LIMITED_BROADCAST = "255.255.255.255"

@@ -61,7 +61,8 @@ def test_from_internal_networks_the_host_answers_names_only() -> None:
     assert names == "ip daddr 169.254.53.53 meta l4proto { tcp, udp } th dport 53 accept"
     assert rest == "drop"
     # A container without egress bridge reaches the host only at its address on the network's bridge.
-    (asked,) = table.chains["ask"].rules
+    forged, asked = table.chains["ask"].rules
+    assert forged.endswith("fib saddr . iif oif missing drop")
     assert "iifname @internal fib daddr type local" in asked
     assert asked.endswith("th dport 53 dnat to 169.254.53.53")
     # Replies to clients of a port that such a task publishes may pass.

@@ -1,4 +1,4 @@
-"""Which holder of a name is returned when stacks with limited operators share a network with others."""
+"""Which holder of a name is returned when stacks share a network."""
 
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ NETWORKS = {
 
 
 class Holder(NamedTuple):
-    """A service with one task. ``stack`` is empty if it is not isolated."""
+    """A service with one task. ``stack`` is empty if it has none."""
 
     name: str
     stack: str = ""
@@ -27,19 +27,21 @@ class Holder(NamedTuple):
     is_removed: bool = False
 
 
-def resolve(name: str, client_stack: str, *holders: Holder) -> set[str]:
+def resolve(name: str, client_stack: str, *holders: Holder, are_isolated: bool = True) -> set[str]:
     """The services whose addresses a client on both networks gets."""
     state, owners = OverlayState(networks=NETWORKS), {}
     for number, holder in enumerate((Holder("client", client_stack), *holders), 2):
         addr, stack = NETWORKS[holder.network].subnet.replace("0/24", str(number)), holder.stack or UNSET
-        owners[addr] = holder.name
+        owners[addr], isolated = holder.name, stack if are_isolated else UNSET
         endpoint = EndpointEntry(f"t{number}", holder.network, addr, "", "node", holder.name, holder.name, 1)
         state.endpoints[holder.network, endpoint.endpoint_id] = replace(
-            endpoint, ready=not holder.is_removed, hostnames=(holder.hostname,), isolated_stack=stack
+            endpoint, ready=not holder.is_removed, hostnames=(holder.hostname,), isolated_stack=isolated
         )
         if not holder.is_removed:
             attached = (ServiceNetwork(holder.network, aliases=(holder.alias,)),)
-            state.services[holder.name] = ServiceEntry(holder.name, holder.name, attached, isolated_stack=stack)
+            state.services[holder.name] = ServiceEntry(
+                holder.name, holder.name, attached, isolated_stack=isolated, stack=stack
+            )
     answer = ClusterNames(state).answer(name.split("."), A, frozenset(NETWORKS), ["10.0.0.2"])
     return {owners[addr] for addr in answer.addrs} if answer is not None else set()
 
@@ -72,3 +74,17 @@ def test_holders_of_one_rank_share_a_name() -> None:
     for blue, green in (("", ""), ("blue", "green")):
         holders = Holder("blue_web", blue, alias="www"), Holder("green_web", green, alias="www")
         assert resolve("www", "", *holders) == {"blue_web", "green_web"}
+
+
+@pytest.mark.parametrize("network", NETWORKS)
+@pytest.mark.parametrize("name", ["db", "tasks.db"])
+def test_a_short_name_leads_to_the_own_stack_first(network: str, name: str) -> None:
+    own = Holder("news_db", "news", network, alias="db")
+    for other in (Holder("wiki_db", "wiki", alias="db"), Holder("wiki_x", "wiki", hostname=name), Holder("db")):
+        assert resolve(name, "news", own, other, are_isolated=False) == {"news_db"}
+        assert resolve(name, "news", other, are_isolated=False) == {other.name}
+
+
+def test_a_name_with_a_network_leads_to_that_network_even_in_another_stack() -> None:
+    holders = Holder("news_db", "news", "news_default", alias="db"), Holder("wiki_db", "wiki", alias="db")
+    assert resolve("db.edge", "news", *holders, are_isolated=False) == {"wiki_db"}

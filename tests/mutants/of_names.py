@@ -1,0 +1,41 @@
+"""Safeguards of the containers' name service."""
+
+from safeguard import Mutant, safeguard
+
+_DNS = "component/overlay/test_dns.py"
+_INTERNAL = f"{_DNS}::test_no_query_of_an_internal_network_reaches_the_hosts_name_server"
+
+MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "internal-container-is-forwarded-for",
+        "the host asks no name server for a container that has only internal networks",
+        "Resolver._has_only_internal_networks",
+        "client.networks <= self._internal_subnets().keys()",
+        "False",
+        _INTERNAL,
+    ),
+    safeguard(
+        "internal-address-is-forwarded-for",
+        "a query from an address on an internal network is not forwarded",
+        "Resolver._forward",
+        "self._may_come_from_internal_network(source)",
+        "False",
+        _INTERNAL,
+    ),
+    safeguard(
+        "host-asks-an-internal-containers-server",
+        "the own name servers of an internal container are asked only from the container",
+        "only_from_container",
+        "ContainerServer(server.addr, server.in_container)",
+        "server",
+        f"{_DNS}::test_the_own_name_server_of_an_internal_container_is_asked_only_from_the_container",
+    ),
+    safeguard(
+        "unlisted-client-gets-any-stack",
+        "a name of several stacks is not answered before the client's stack is known",
+        "ClusterNames.answer",
+        "self._is_in_several_stacks(labels, networks)",
+        "False",
+        f"{_DNS}::test_a_name_of_two_stacks_waits_until_the_state_tells_the_clients_stack",
+    ),
+)
