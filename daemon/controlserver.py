@@ -71,6 +71,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                 force_new_cluster=request.force_new_cluster,
                 spec=spec,
                 given_settings=tuple(request.given_settings),
+                encrypt_if_public=request.encrypt_if_public,
                 etcd_endpoints=tuple(request.etcd_endpoints),
                 former_swarm=msgspec.msgpack.decode(former, type=FormerSwarm) if former else None,
             )

@@ -79,6 +79,7 @@ class NodeClient:
             force_new_cluster=options.force_new_cluster,
             spec=msgspec.msgpack.encode(options.spec),
             given_settings=options.given_settings,
+            encrypt_if_public=options.encrypt_if_public,
             etcd_endpoints=options.etcd_endpoints,
             former_swarm=msgspec.msgpack.encode(options.former_swarm) if options.former_swarm else b"",
         )

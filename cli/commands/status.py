@@ -174,6 +174,14 @@ def _merged_problems(found: Any) -> list[Any]:
 def _notice_lines(found: Any, rights: Rights) -> list[str]:
     """Returns the paragraph with the hints that are no problems, and with what the loss of a host would cost."""
     lines = _unprotected_lines(found.get("Unprotected", ())) + _open_port_lines(found.get("OpenPorts", ()))
+    if clear := found.get("ClearTraffic"):
+        lines += _wrapped(
+            "NOTICE",
+            f"Containers' traffic crosses the public addresses of {abridged(clear['Nodes'])} in clear. Open port "
+            f"{clear['WireguardPort']}/udp between the hosts, and encrypt the swarm. The command lists the "
+            "networks that you must replace",
+        )
+        lines += _command_lines(command_line("pyswarm swarm update --encrypted"), rights)
     if names := found.get("RebootRequired"):
         lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")
         lines += _command_lines(command_line("pyswarm node reboot", *names), rights)

@@ -54,7 +54,7 @@ from pyswarm.cli.provision.release import Release, own_release
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_uint
-from pyswarm.cli.specs.backups import CREATED_WITH_S, backup_option, interval_text, swarm_interval_s
+from pyswarm.cli.specs.backups import backup_option, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import ACME_ADVICE, given_https, https_of, https_options
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.https_settings import check_https
@@ -97,7 +97,7 @@ _POOLS = ParsedType(
 @click.option("--move-in", "takeover", is_flag=True, help="Take over the Docker Swarm that runs on these hosts")
 @click.option("--name", default="", help="Name of the new context [swarm-HOSTNAME]")
 @click.option("--notify", metavar="URL", help='Where problems are sent, as for "notify add" ("-": STDIN)')
-@backup_option(interval_text(CREATED_WITH_S))
+@backup_option(is_new_swarm=True)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in")
 def create(destinations: tuple[str, ...], **given: Any) -> None:
     """Install hosts over SSH, and create a swarm of them.

@@ -2,7 +2,7 @@
 
 The rules:
 
-1. Unless its options say otherwise, a new swarm is encrypted and backs up its volumes every hour.
+1. Unless its options say otherwise, a new swarm is encrypted. Its other defaults are those of every new swarm.
 2. By default it has one manager, three managers from three hosts, and five from seven. Hosts that are managers
    already stay so, and the first of the other hosts fill the remaining places.
 3. Unless the user has chosen an address, the first host advertises one that all other hosts reach, preferably a
@@ -22,9 +22,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from pyswarm.cli.provision.checks import CREATED_LABEL, hostnames, is_encrypted, why_unhealthy
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.shared.json_objects import JsonObject
-from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
+from pyswarm.cli.specs.backups import apply_backup_interval, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import apply_https, https_of
-from pyswarm.cli.specs.image_checks import DAILY_S
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, SSH_LABEL
 from pyswarm.common.network.host_addresses import is_private, is_public
 
@@ -53,14 +52,13 @@ def init_request(options: ProvisionOptions, addr: str) -> JsonObject:
 
 
 def swarm_settings(options: ProvisionOptions) -> SwarmSpec:
-    """Returns the spec of a new swarm, with the defaults of ``swarm create`` for options that were not given."""
+    """Returns the spec of a new swarm. The gateway fills in the defaults, except that for the encryption."""
     spec: SwarmSpec = {
         "Labels": {CREATED_LABEL: "true"},
-        "Pyswarm": {"Encrypted": options.encrypted is not False, "ImageCheckEvery": DAILY_S},
+        "Pyswarm": {"Encrypted": options.encrypted is not False},
     }
     apply_https(spec, options.https)
-    every_s = options.volume_backup_every_s
-    apply_backup_interval(spec, CREATED_WITH_S if every_s is None else every_s)
+    apply_backup_interval(spec, options.volume_backup_every_s)
     return spec
 
 

@@ -11,13 +11,12 @@ import click
 
 from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.common.docker.host_paths import may_hold_data
+from pyswarm.common.values import new_swarm
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec
     from pyswarm.cli.api.types.specs import ServiceSpec
 
-#: The interval between backups that ``swarm create`` sets by default.
-CREATED_WITH_S = 3600
 _UNITS_S = {"d": 24 * 3600, "h": 3600, "m": 60, "s": 1}
 
 
@@ -33,11 +32,13 @@ def _interval_s(text: str) -> int:
 INTERVAL = duration_type(_interval_s)
 
 
-def backup_option(default: str = "") -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Returns the decorator that declares ``--volume-backup-every``. ``default`` is only shown in the option's
-    help.
+def backup_option(*, is_new_swarm: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Returns the decorator that declares ``--volume-backup-every``. For a new swarm, the option's help shows
+    the default.
     """
-    text = "Back up volumes that have no setting of their own (0: never)" + (f" [{default}]" if default else "")
+    text = "Back up volumes that have no setting of their own (0: never)"
+    if is_new_swarm:
+        text += f" [{interval_text(new_swarm.BACKUP_EVERY_S)}]"
     return click.option("--volume-backup-every", type=INTERVAL, help=text)
 
 

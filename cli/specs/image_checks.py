@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SwarmSpec
 
 OUTDATED_PATH = "/pyswarm/images/outdated"
-#: The interval in a swarm that ``swarm create`` makes.
-DAILY_S = 86_400
 
 image_check_option = click.option(
     "--image-check-every", type=INTERVAL, help="Check the services' tags for newer images, such as 1d (0: never)"

@@ -86,6 +86,15 @@ class OpenPort(Object, frozen=True, kw_only=True):
     remedy: str
 
 
+class ClearTraffic(Object, frozen=True, kw_only=True):
+    """Containers' traffic that crosses public addresses in clear. ``status`` lists it, but not as a problem."""
+
+    #: The names of the nodes whose address for the data path is public.
+    nodes: tuple[str, ...]
+    #: The UDP port that encrypted traffic needs.
+    wireguard_port: int
+
+
 class RunningOperation(Object, frozen=True, kw_only=True, omit_defaults=False):
     """A restore, failover or move that is running. ``status`` lists it, but not as a problem."""
 
@@ -166,3 +175,4 @@ class SwarmStatus(Object, frozen=True):
     #: The subjects of the problems that are about one service or volume, by the problem's ID.
     subjects: dict[str, ProblemSubject] = {}
     newer_images: tuple[ImageNotice, ...] = ()
+    clear_traffic: ClearTraffic | None = None

@@ -3,6 +3,8 @@
 import msgspec
 
 from pyswarm.agent.engine import DockerEngine
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.network.host_addresses import is_public
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.tls import TLSIdentity
@@ -68,8 +70,7 @@ async def prepare_first_node(
     await check_manager_ports(engine, port_of(listen), own_etcd=own_etcd)
     await clean_host(engine, folders.run, moves_in=options.former_swarm is not None)
     check_data_path_port(data_path_port)
-    if options.spec.encrypted:
-        check_encryption(settings.transport, data_path_port)
+    options = with_encryption(options, data_path_addr or addr, settings.transport, data_path_port)
     membership, identity, bootstrap = new_cluster(
         addr, listen, availability, pools, subnet_size, data_path_port, host, options
     )
@@ -81,3 +82,22 @@ async def prepare_first_node(
     keys.protect(bootstrap.cluster.unlock_key, as_of=0)
     save_bootstrap(folders.bootstrap, bootstrap, keys)
     return membership, identity
+
+
+def with_encryption(options: InitOptions, data_path_addr: str, transport: str, data_path_port: int) -> InitOptions:
+    """Returns the options with a spec that says whether the new swarm is encrypted. Raises FailedPrecondition if
+    the swarm is to be encrypted, and this host cannot do that.
+    """
+    if options.spec.encrypted:
+        check_encryption(transport, data_path_port)
+        return options
+    if not (options.encrypt_if_public and is_public(data_path_addr)):
+        return options
+    try:
+        check_encryption(transport, data_path_port)
+    except FailedPrecondition as exc:
+        raise FailedPrecondition(
+            f"{exc}. The swarm would be encrypted because {data_path_addr} is a public address; to send the "
+            "containers' traffic in clear, give --encrypted=false"
+        ) from exc
+    return msgspec.structs.replace(options, spec=msgspec.structs.replace(options.spec, encrypted=True))

@@ -26,6 +26,7 @@ from pyswarm.common.types.cluster import ALLOWED_AT_INIT, Policy
 from pyswarm.common.types.large_data import LargeBackups
 from pyswarm.common.types.network import IPAMConfig
 from pyswarm.common.types.takeover import FormerSwarm
+from pyswarm.common.values import new_swarm
 from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_supported
 
 #: The key for what Docker does not have, in specs of services, nodes and swarms and in task templates.
@@ -326,8 +327,8 @@ def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
     """Returns the settings of a new cluster from ``given``, which was parsed from the JSON ``raw``.
 
     Unless the request says otherwise, the permissions that services may use, such as bind mounts, are the default
-    for new swarms, ports are published over IPv6 too, and large data is backed up. Raises InvalidArgument for the
-    user's own signing certificate, which can only be set later.
+    for new swarms, ports are published over IPv6 too, volumes are backed up even if they are large, and images are
+    checked. Raises InvalidArgument for the user's own signing certificate, which can only be set later.
     """
     if given.ca_config.signing_ca_cert or given.ca_config.signing_ca_key:
         raise InvalidArgument(
@@ -335,8 +336,11 @@ def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
             "swarm ca --rotate --ca-cert FILE --ca-key FILE'"
         )
     spec = to_cluster_spec(given)
+    every_s, check_s = given.pyswarm.volume_backup_every_s, given.pyswarm.image_check_every_s
     extras = replace(
         spec.pyswarm,
+        volume_backup_every_s=new_swarm.BACKUP_EVERY_S if every_s is None else every_s,
+        image_check_every_s=new_swarm.IMAGE_CHECK_EVERY_S if check_s is None else check_s,
         ipv6_ports=given.pyswarm.ipv6_ports is not False,
         large_backups=given.pyswarm.large_backups or LargeBackups.ON,
     )
@@ -409,13 +413,13 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--snapshot-interval": bool(given.raft.snapshot_interval),
         "--autolock": given.encryption_config.auto_lock_managers,
         "--allow": given.pyswarm.policy != Policy(),
-        "--encrypted": bool(given.pyswarm.encrypted),
-        "--volume-backup-every": bool(given.pyswarm.volume_backup_every_s),
+        "--encrypted": given.pyswarm.encrypted is not None,
+        "--volume-backup-every": given.pyswarm.volume_backup_every_s is not None,
         "--large-backups": bool(given.pyswarm.large_backups or given.pyswarm.large_data_bytes),
         "--ipv6-ports": given.pyswarm.ipv6_ports is not None,
         "--volume-trash": given.pyswarm.volume_trash_s is not None,
         "--drill-every": bool(given.pyswarm.drill_every_s),
-        "--image-check-every": bool(given.pyswarm.image_check_every_s),
+        "--image-check-every": given.pyswarm.image_check_every_s is not None,
         "--acme-email": bool(https.acme_email),
         "--acme-directory": bool(https.acme_directory),
         "--trusted-proxy": bool(https.trusted_proxies),

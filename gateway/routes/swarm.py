@@ -42,6 +42,9 @@ async def inspect(request: web.Request) -> web.Response:
 async def init(request: web.Request) -> web.Response:
     """Starts a cluster on this node. With ``ForceNewCluster`` in the body, it instead makes this node the only
     manager of its existing cluster.
+
+    The query's ``encryptIfPublic`` leaves the encryption to the daemon, which knows the data path's address.
+    Docker's clients never send it, because their users could not say no.
     """
     backend = request.app[BACKEND]
     raw = decode_json(await request.read())
@@ -60,6 +63,7 @@ async def init(request: web.Request) -> web.Response:
         force_new_cluster=given.force_new_cluster,
         spec=spec,
         given_settings=given_settings(given.spec),
+        encrypt_if_public=flag(request, "encryptIfPublic") and given.spec.pyswarm.encrypted is None,
         etcd_endpoints=given.etcd_endpoints,
         former_swarm=given.former_swarm,
     )

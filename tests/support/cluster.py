@@ -71,11 +71,9 @@ class Cluster:
 
     def create(self, *, encrypted: bool | None = None) -> None:
         """Forms the swarm with the request that ``swarm create`` sends when it is given no option but perhaps
-        ``--encrypted``. The swarm does not check its images by itself, so that it asks no registry that a test has
-        not set up.
+        ``--encrypted``.
         """
         body = init_request(ProvisionOptions(managers=len(self.managers), encrypted=encrypted), self.lab.ip("h1"))
-        del body["Spec"]["Pyswarm"]["ImageCheckEvery"]
         status, answer = api.request(self.socket("h1"), "POST", "/swarm/init", body, VERB_LIMIT_S)
         assert status == http.client.OK, answer
         self._join_others()

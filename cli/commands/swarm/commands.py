@@ -96,6 +96,21 @@ def _apply_external_cas(spec: SwarmSpec, given: tuple[ExternalCA, ...]) -> None:
         spec["CAConfig"] = {**spec.get("CAConfig", {}), "ExternalCAs": list(given)}
 
 
+def _apply_encryption(spec: SwarmSpec, is_encrypted: bool | None) -> None:
+    """Sets in a swarm's spec whether its networks are encrypted, in place. Does nothing for None."""
+    if is_encrypted is not None:
+        spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": is_encrypted}
+
+
+def _print_encryption(client: Client) -> None:
+    """Prints the port that the hosts of an encrypted swarm need. Prints nothing for another swarm."""
+    swarm = client.get("/swarm")
+    if (swarm["Spec"].get("Pyswarm") or {}).get("Encrypted"):
+        emit(
+            f"Traffic between containers is encrypted. Open port {swarm['DataPathPort'] + 1}/udp between the hosts.\n"
+        )
+
+
 def _docker_url(client: Client) -> str:
     """Returns the daemon's URL for use with ``docker``. An SSH URL without a path gets the path of pyswarm's
     socket, because ``docker`` would otherwise connect to the host's engine.
@@ -139,7 +154,12 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
 @click.option("--default-addr-pool", multiple=True, metavar="CIDR", help="Pool of subnets [10.0.0.0/8]")
 @click.option("--default-addr-pool-mask-length", type=_UINT, help="Mask length of subnets from the pool [24]")
 @click.option("--dispatcher-heartbeat", type=_DURATION, help="Heartbeat period of nodes [1s]")
-@click.option("--encrypted", is_flag=True, help="Encrypt all networks and the routing mesh")
+@click.option(
+    "--encrypted",
+    is_flag=True,
+    default=None,
+    help="Encrypt all networks and the routing mesh [true on a public address]",
+)
 @click.option("--etcd-endpoints", metavar="URL,...", default="", help="Use this etcd instead of running one")
 @click.option(
     "--external-ca",
@@ -154,7 +174,7 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
 @_log_driver_options
 @_raft_options
 @click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot [5]")
-@backup_option("0")
+@backup_option(is_new_swarm=True)
 @pass_client
 def init(client: Client, **given: Any) -> None:
     """Initialize a swarm."""
@@ -165,8 +185,7 @@ def init(client: Client, **given: Any) -> None:
     apply_backup_interval(spec, given["volume_backup_every"])
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
     apply_ipv6_ports(spec, given["ipv6_ports"])
-    if given["encrypted"]:
-        spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": True}
+    _apply_encryption(spec, given["encrypted"])
     endpoints = [part.strip() for part in given["etcd_endpoints"].split(",") if part.strip()]
     pools = [part.strip() for text in given["default_addr_pool"] for part in text.split(",")]
     body = {
@@ -182,8 +201,9 @@ def init(client: Client, **given: Any) -> None:
         "Spec": spec,
         "EtcdEndpoints": endpoints,
     }
-    node_id = client.post("/swarm/init", body)
+    node_id = client.post("/swarm/init", body, encryptIfPublic="1")
     emit(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
+    _print_encryption(client)
     print_join_command(client, "worker")
     emit("To add a manager to this swarm, run 'pyswarm swarm join-token manager' and follow the instructions.\n")
     emit("To use the docker command with this swarm, run the following commands:\n")
@@ -299,7 +319,7 @@ def leave(client: Client, force: bool) -> None:
 @_log_driver_options
 @_raft_options
 @click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot")
-@backup_option()
+@backup_option(is_new_swarm=False)
 @trash_option
 @drill_option
 @image_check_option
@@ -326,8 +346,7 @@ def update(client: Client, **given: Any) -> None:
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]
     if autolock is not None:
         spec["EncryptionConfig"] = {"AutoLockManagers": autolock}
-    if given["encrypted"] is not None:
-        spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": given["encrypted"]}
+    _apply_encryption(spec, given["encrypted"])
     client.post("/swarm/update", spec, version=str(swarm["Version"]["Index"]))
     if heartbeat is not None:
         set_heartbeat(client, heartbeat)

@@ -61,6 +61,7 @@ class Check(Enum):
     OPERATIONS = "operations"
     UNPROTECTED_DATA = "unprotected-data"
     OPEN_PORTS = "open-ports"
+    CLEAR_TRAFFIC = "clear-traffic"
     NEWER_IMAGES = "newer-images"
     SUBJECTS = "subjects"
 

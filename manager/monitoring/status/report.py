@@ -43,6 +43,7 @@ from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.image_checks import ImageNotice
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
+    ClearTraffic,
     ManagerCount,
     NodeCount,
     OpenPort,
@@ -61,6 +62,7 @@ from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.checks import Check, Checks, unexamined_id
+from pyswarm.manager.monitoring.status.clear_traffic import clear_traffic
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
 from pyswarm.manager.monitoring.status.damage import damage_problems, history_problems
 from pyswarm.manager.monitoring.status.domains import certificate_problems, request_problems
@@ -206,6 +208,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         undo_until=view.cluster.spec.labels.get(UNDO_UNTIL_LABEL, "") if view.cluster is not None else "",
         unprotected=hints.unprotected,
         open_ports=hints.open_ports,
+        clear_traffic=hints.clear_traffic,
         host_loss=hints.host_loss,
         newer_images=hints.newer_images,
     )
@@ -274,6 +277,7 @@ class _Hints:
 
     unprotected: tuple[Unprotected, ...] = ()
     open_ports: tuple[OpenPort, ...] = ()
+    clear_traffic: ClearTraffic | None = None
     host_loss: str = ""
     newer_images: tuple[ImageNotice, ...] = ()
 
@@ -284,6 +288,8 @@ def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks
         hints.unprotected = unprotected(view, problem_ids)
     with checks.running(Check.OPEN_PORTS):
         hints.open_ports = open_ports(view)
+    with checks.running(Check.CLEAR_TRAFFIC):
+        hints.clear_traffic = clear_traffic(view)
     with checks.running(Check.HOST_LOSSES):
         hints.host_loss = swarm_summary(view, facts.loss_plans)
     with checks.running(Check.NEWER_IMAGES):

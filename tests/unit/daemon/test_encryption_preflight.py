@@ -1,11 +1,39 @@
-"""What ``swarm init --encrypted`` checks before it makes anything."""
+"""When ``swarm init`` encrypts, and what it checks before it makes anything."""
 
 import socket
 
 import pytest
 
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.daemon.membership import preflight
+from pyswarm.daemon.membership.first_node import with_encryption
+
+
+@pytest.mark.parametrize(
+    ("addr", "is_public"),
+    [
+        ("203.0.113.7", True),
+        ("2001:db8::7", True),
+        ("192.168.56.11", False),
+        ("100.64.0.7", False),
+        ("fd00::7", False),
+    ],
+)
+def test_a_swarm_on_a_public_address_is_encrypted(
+    addr: str, is_public: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(preflight, "why_unavailable", str)
+    monkeypatch.setattr(preflight, "check_free", lambda *_: None)
+    assert with_encryption(InitOptions(encrypt_if_public=True), addr, "vxlan", 4789).spec.encrypted is is_public
+    assert not with_encryption(InitOptions(), addr, "vxlan", 4789).spec.encrypted
+
+
+def test_a_public_host_that_cannot_encrypt_does_not_fall_back_to_clear_text() -> None:
+    options = InitOptions(encrypt_if_public=True)
+    with pytest.raises(FailedPrecondition, match=r"forwarder.*203\.0\.113\.7 is a public .* --encrypted=false"):
+        with_encryption(options, "203.0.113.7", "udp", 4789)
+    assert with_encryption(options, "10.0.0.7", "udp", 4789) == options
 
 
 def test_a_host_that_cannot_encrypt_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

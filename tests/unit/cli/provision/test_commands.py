@@ -105,8 +105,7 @@ def test_opting_out_holds_for_hosts_that_come_later(hosts: list[FakeHost], swarm
     run(create.create, hosts[:1], "--encrypted=false", "--metrics-token=false", "--volume-backup-every=0")
     run(create.create, hosts[:2])
     run(add.add, hosts[2:3])
-    assert swarm.spec["Pyswarm"]["Encrypted"] is False
-    assert swarm.spec["Pyswarm"]["VolumeBackupEvery"] == 0
+    assert not swarm.spec["Pyswarm"].keys() & {"Encrypted", "VolumeBackupEvery"}
     assert [(each.role, each.token) for each in hosts[:3]] == [("manager", ""), ("worker", ""), ("worker", "")]
 
 

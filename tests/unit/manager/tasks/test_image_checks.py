@@ -8,7 +8,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.cli.provision.plan import ProvisionOptions, init_request
 from pyswarm.common.docker.labels import (
     DRILL_PULL_LABEL,
     IMAGE_CHECK_LABEL,
@@ -125,9 +124,8 @@ def test_the_encoding_has_not_changed(name: str, obj: Stored) -> None:
     assert entry.decode_object(entry.kind_of(obj), msgspec.Raw(stored)) == obj
 
 
-def test_only_a_swarm_of_swarm_create_checks_without_being_told() -> None:
-    created = cluster_spec(init_request(ProvisionOptions(managers=1), "192.0.2.1")["Spec"])
-    assert (created.pyswarm.image_check_every_s, cluster_spec({}).pyswarm.image_check_every_s) == (86_400, 0)
+def test_a_swarm_keeps_its_interval_and_checks_nothing_without_one() -> None:
+    assert cluster_spec({}, ClusterSpec()) == ClusterSpec()
     assert cluster_spec({}, DAILY) == cluster_spec(swarm_spec(DAILY), ClusterSpec()) == DAILY
     assert cluster_spec({"Pyswarm": {"ImageCheckEvery": 0}}, DAILY) == ClusterSpec()
     with pytest.raises(InvalidArgument, match="interval of image checks"):
