@@ -106,9 +106,8 @@ def _print_encryption(client: Client) -> None:
     """Prints the port that the hosts of an encrypted swarm need. Prints nothing for another swarm."""
     swarm = client.get("/swarm")
     if (swarm["Spec"].get("Pyswarm") or {}).get("Encrypted"):
-        emit(
-            f"Traffic between containers is encrypted. Open port {swarm['DataPathPort'] + 1}/udp between the hosts.\n"
-        )
+        port = swarm["DataPathPort"] + 1
+        emit(f"Traffic between containers is encrypted. Open port {port}/udp between the hosts.\n")
 
 
 def _docker_url(client: Client) -> str:

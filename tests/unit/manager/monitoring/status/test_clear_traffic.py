@@ -7,6 +7,8 @@ from support.status_world import node, status_of
 
 from pyswarm.cli.commands.status import status_lines
 from pyswarm.common.types import Cluster, ClusterSpec, Network, NetworkTransport, Node
+from pyswarm.manager.consensus.state.view import LiveView
+from pyswarm.manager.monitoring.status.clear_traffic import clear_traffic
 
 PRIVATE = replace(node("h1"), underlay_addr="10.0.0.1")
 PUBLIC = replace(node("h2"), underlay_addr="203.0.113.2")
@@ -21,10 +23,15 @@ def test_the_notice_names_the_hosts_the_port_and_the_command() -> None:
     assert "$ pyswarm swarm update --encrypted" in text
 
 
+def test_a_swarm_of_one_host_has_no_notice() -> None:
+    view = LiveView()
+    view.nodes.put(PUBLIC)
+    assert clear_traffic(view) is None
+
+
 @pytest.mark.parametrize(
     ("objects", "has_notice"),
     [
-        ((replace(PUBLIC, id="h1"),), False),
         ((PRIVATE, replace(PUBLIC, data_path_addr="10.0.0.2")), False),
         ((PRIVATE, replace(PUBLIC, underlay_addr="10.0.0.2", data_path_addr="203.0.113.2")), True),
         ((PRIVATE, PUBLIC, ENCRYPTED, Network(id="n", transport=NetworkTransport.ENCRYPTED)), False),
