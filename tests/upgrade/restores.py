@@ -32,5 +32,7 @@ def _restore(lab: Lab, version: str, directory: Path) -> None:
     services = json.loads((directory / "contents.json").read_text())["backup"]["objects"]["service"].values()
     names = pyswarm("service", "ls", "--format", "{{.Name}}")
     assert sorted(names) == sorted(service["Spec"]["Name"] for service in services), names
-    pyswarm("service", "create", "-q", "--no-resolve-image", "--name", "later", "busybox", "sleep", "9999")
+    # The swarm still expects its former workers, and would give them tasks.
+    create = ("service", "create", "-q", "--no-resolve-image", "--constraint", "node.role==manager")
+    pyswarm(*create, "--name", "later", "busybox", "sleep", "9999")
     pyswarm("swarm", "leave", "--force")

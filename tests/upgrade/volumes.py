@@ -50,13 +50,22 @@ def upgrade_volumes(release: Release) -> int:
     with Lab("upvo") as lab:
         with step(f"a manager and two workers of release {release.version}"), release.daemons():
             lab.up(len(HOSTS))
-            Cluster(lab, hosts=len(HOSTS), managers=1).form()
+            _form(lab, release.program("pyswarm"))
             # A prune removes the images that no container uses.
             keeper = ("--name", "keeper", "--mode", "global", "busybox", "sleep", "99999")
             lab.sh("h1", release.program("pyswarm"), "service", "create", "-q", "--no-resolve-image", *keeper)
         with step("they get a standby, and unsent, replaced, external and moved-out volumes"):
             old = make_old_volumes(lab, release)
         return Scenario(lab, release, old).run()
+
+
+def _form(lab: Lab, client: str) -> None:
+    """Forms the swarm with an earlier release's client, because this release's client refuses older daemons."""
+    lab.sh("h1", client, "swarm", "init", "--advertise-addr", lab.ip("h1"))
+    token = lab.sh("h1", client, "swarm", "join-token", "-q", "worker").stdout.strip()
+    for host in (SERVER, RETURNED):
+        lab.sh(host, client, "swarm", "join", "--token", token, f"{lab.ip('h1')}:2377")
+    Cluster(lab, hosts=len(HOSTS), managers=1).wait_ready()
 
 
 class Scenario:
