@@ -16,6 +16,8 @@ PORT_HOST_LABEL = "pyswarm.compose.port-host"
 #: On a service: the ports that its Compose file publishes only on ``0.0.0.0``, and those only on ``[::]``.
 IPV4_ONLY_LABEL = "pyswarm.compose.ipv4-only"
 IPV6_ONLY_LABEL = "pyswarm.compose.ipv6-only"
+#: On a service: the ports that its Compose file publishes on ``[::]`` and over IPv4 too.
+DUAL_STACK_LABEL = "pyswarm.compose.dual-stack"
 #: On a container of a Compose project: with the value ``cache``, the data in its image's volumes is removed with
 #: the container.
 IMAGE_VOLUMES_LABEL = "pyswarm.image-volumes"

@@ -31,6 +31,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_DNS}::test_the_own_name_server_of_an_internal_container_is_asked_only_from_the_container",
     ),
     safeguard(
+        "forged-query-is-accepted",
+        "a query from an internal network cannot pose as a query from another network",
+        "guard_table",
+        "(_FORGED_QUERIES, _NAMES_TO_RESOLVER)",
+        "(_NAMES_TO_RESOLVER,)",
+        "unit/overlay/test_guard.py::test_from_internal_networks_the_host_answers_names_only",
+    ),
+    safeguard(
         "unlisted-client-gets-any-stack",
         "a name of several stacks is not answered before the client's stack is known",
         "ClusterNames.answer",

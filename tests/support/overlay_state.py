@@ -26,7 +26,8 @@ def overlay_state(view: View) -> OverlayState:
     networks = {n.id: network_entry(n) for n in view.networks.values()}
     has_ipv6 = view.cluster is not None and view.cluster.spec.pyswarm.ipv6_ports
     services = {
-        service.id: service_entry(service, confined, has_ipv6=has_ipv6) for service in view.services.values()
+        service.id: service_entry(service, confined, has_ipv6=has_ipv6, tasks=view.tasks.by_service(service.id))
+        for service in view.services.values()
     }
     if closed := closed_paths_entry(view):
         services[closed.service_id] = closed

@@ -380,10 +380,22 @@ DIFFERENCES: dict[str, Difference] = {
         "port {port} on {address} answers only on the host where the task runs, as it also has a single address",
     ),
     "smtp-over-ipv6": Difference(
-        "TCP port 25 is published over IPv6",
+        "TCP port 25 is published on an IPv6 address, such as `[::]`",
         "IPv6 clients of port {port} are relayed and look like local clients, which a mail server may trust",
         'publish the port on IPv4 alone, as in "0.0.0.0:{port}:{target}"',
         kind=NoticeKind.WARNING,
+    ),
+    "smtp-without-ipv6": Difference(
+        "TCP port 25 is published without an address",
+        "port {port} answers only over IPv4, as IPv6 clients would look like local clients, which a mail server "
+        "may trust",
+        'if yours does not, add "[::]:{port}:{target}"',
+    ),
+    "domain-port-without-ipv6": Difference(
+        "A port without an address leads to the container's port that serves a domain. No notice is printed",
+        "the port answers only over IPv4, as IPv6 clients would look like the proxy",
+        "publish the port on [::] too",
+        affects=_without_notice,
     ),
     "port-on-both-loopbacks": Difference(
         "A port is published on `127.0.0.1` and on `::1`", "port {port} is published on 127.0.0.1 only, not on ::1"

@@ -10,9 +10,9 @@ from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.ports import check_port, check_target, port_range
 from pyswarm.cli.composefile.syntax.value import InvalidValue
-from pyswarm.cli.specs.ipv6_ports import relayed_smtp_ports
+from pyswarm.cli.specs.ipv6_ports import relayed_smtp_ports, withheld_smtp_ports
 from pyswarm.cli.specs.ports import MAX_PORTS
-from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
+from pyswarm.common.docker.labels import DUAL_STACK_LABEL, IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
 from pyswarm.common.services.port_families import port_key
 
 ALL_IPV4, ALL_IPV6 = "0.0.0.0", "::"  # noqa: S104 - compared with what a file says
@@ -67,7 +67,7 @@ def default_address(service: Config, model: Config) -> str:
 
 def family_labels(translated_ports: list[Config]) -> dict[str, str]:
     """Returns the service labels that list the routing mesh's ports which are published for only IPv4, or only
-    IPv6.
+    IPv6, and the ports of any mode for which the file asks for IPv6 besides IPv4.
     """
     wildcards: dict[str, set[str]] = {}
     for port in translated_ports:
@@ -78,6 +78,13 @@ def family_labels(translated_ports: list[Config]) -> dict[str, str]:
     for label, address in ((IPV4_ONLY_LABEL, ALL_IPV4), (IPV6_ONLY_LABEL, ALL_IPV6)):
         if keys := [key for key, addresses in wildcards.items() if addresses == {address}]:
             labels[label] = ",".join(sorted(keys))
+    dual_stack = {
+        port_key(port["protocol"], port["published"], port["target"])
+        for port in translated_ports
+        if port.get(_WILDCARDS, set()) > {ALL_IPV6}
+    }
+    if dual_stack:
+        labels[DUAL_STACK_LABEL] = ",".join(sorted(dual_stack))
     return labels
 
 
@@ -91,6 +98,18 @@ def smtp_notices(stack: Stack, *, has_ipv6_ports: bool) -> list[str]:
         for published, target in relayed_smtp_ports(spec, is_on=has_ipv6_ports):
             notices.declare("smtp-over-ipv6", name, port=published, target=target)
     return notices.lines()
+
+
+def withheld_smtp_notices(stack: Stack, *, has_ipv6_ports: bool) -> Notices:
+    """Returns the notices for the project's services whose port 25 is closed over IPv6, because the file does not
+    ask for IPv6. ``has_ipv6_ports`` is the swarm's setting.
+    """
+    notices = Notices()
+    for spec in stack.services:
+        name = spec["Name"].removeprefix(f"{stack.name}_")
+        for published, target in withheld_smtp_ports(spec, is_on=has_ipv6_ports):
+            notices.declare("smtp-without-ipv6", name, port=published, target=target)
+    return notices
 
 
 def asks_mesh_for_ipv6(translated_ports: list[Config]) -> bool:

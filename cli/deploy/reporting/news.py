@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.differences import NoticeKind
 from pyswarm.cli.composefile.cluster.notices import ProjectNotice, notice_lines
-from pyswarm.cli.composefile.cluster.ports import smtp_notices
+from pyswarm.cli.composefile.cluster.ports import smtp_notices, withheld_smtp_notices
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.shared.messages import add_warnings, inform
 from pyswarm.cli.specs.ipv6_ports import TURN_ON_IPV6_PORTS, has_ipv6_ports
@@ -45,11 +45,15 @@ class News:
         """Shows where the swarm treats the project differently from Docker Compose."""
         self.show(translation.findings)
         # Most projects need no request for the swarm's setting.
-        if not translation.ipv6_services and not smtp_notices(translation.stack, has_ipv6_ports=True):
+        has_smtp = smtp_notices(translation.stack, has_ipv6_ports=True) or any(
+            withheld_smtp_notices(translation.stack, has_ipv6_ports=True)
+        )
+        if not translation.ipv6_services and not has_smtp:
             return
         cluster = client.get("/info")["Swarm"].get("Cluster")
         is_on = cluster is None or has_ipv6_ports(cluster["Spec"])
         add_warnings(map(escaped, smtp_notices(translation.stack, has_ipv6_ports=is_on)))
+        self.show(withheld_smtp_notices(translation.stack, has_ipv6_ports=is_on))
         if not is_on:
             text = f"ports on [::] answer over IPv4 and not over IPv6, until an admin runs {TURN_ON_IPV6_PORTS}"
             self.show(ProjectNotice(name, text) for name in translation.ipv6_services)

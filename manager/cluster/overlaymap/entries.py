@@ -11,7 +11,7 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
 from pyswarm.common.network.isolation import IsolationMode
-from pyswarm.common.services.port_families import PortFamilies
+from pyswarm.common.services.port_families import families_of
 from pyswarm.common.services.published_ports import allowed_at_creation, restricted_host_ports
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
@@ -39,6 +39,8 @@ from pyswarm.overlay.etcd.model import (
     ServiceEntry,
     ServiceNetwork,
 )
+
+_ALL_OF_IPV4 = ("0.0.0.0/0",)
 
 
 def replicated_ports(volumes: Iterable[Volume]) -> dict[str, tuple[ReplicatedPort, ...]]:
@@ -89,7 +91,7 @@ def restricted_ports(
     The list is the service's current list. If the service has no list and no longer publishes the port, the port
     keeps its former list: that in ``known``, which is the previous result for this task, or else that in the
     task's labels. If the task was created with a list, its ports are returned even when the list is empty now,
-    because the node's agent waits for them.
+    because the node's agent waits for them. A port that is withheld from IPv6 admits only IPv4 clients.
     """
     if not task.ports or task.status.state.ended:
         return ()
@@ -101,10 +103,24 @@ def restricted_ports(
             continue
         allow = endpoint.ports_allow
         if not allow and (port.protocol, port.published_port) not in published:
-            allow = known[0].allow if known else allowed_at_creation(task)
+            former = [
+                old.allow for old in known if (old.protocol, old.port) == (port.protocol, port.published_port)
+            ]
+            allow = former[0] if former else allowed_at_creation(task)
+        if not allow and service is not None and _is_withheld_from_ipv6(port, task, service):
+            allow = _ALL_OF_IPV4
         if allow or restricted_host_ports(task):
             found.append(RestrictedPort(port.protocol, port.published_port, allow, task.id, port.host_ip))
     return tuple(found)
+
+
+def _is_withheld_from_ipv6(port: PortConfig, task: Task, service: Service) -> bool:
+    """Returns whether a task's port in mode ``host`` has to be closed to the IPv6 clients that the engine would
+    relay. A port with an address has only that address's IP version.
+    """
+    if port.host_ip or not port.published_port:
+        return False
+    return families_of(service, [task]).is_withheld(port.protocol, port.published_port, port.target_port)
 
 
 def service_entry(
@@ -112,18 +128,19 @@ def service_entry(
     confined: Collection[str] = (),
     *,
     has_ipv6: bool = False,
+    tasks: Iterable[Task] = (),
 ) -> ServiceEntry:
     """Returns a service's entry in the overlay map, with the names, virtual IPs, ports and domains by which the
     service is reached.
 
     ``confined`` are the stacks that have or had an operator who is limited to certain stacks. ``has_ipv6`` says
-    whether the swarm publishes ports over IPv6 too.
+    whether the swarm publishes ports over IPv6 too. The service's ``tasks`` tell which ports serve its domains.
     """
     vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     attached, replicated = service.spec.task_template.networks, service.spec.mode.replicated
     has_no_replicas = service.stopped is not None or (replicated is not None and replicated.replicas == 0)
     has_options = service.endpoint.has_domain_options
-    ipv6_ports, ipv6_only_ports = _ipv6_ports(service) if has_ipv6 else ((), ())
+    ipv6_ports, ipv6_only_ports = _ipv6_ports(service, tasks) if has_ipv6 else ((), ())
     return ServiceEntry(
         service_id=service.id,
         name=service.spec.name,
@@ -146,12 +163,13 @@ def service_entry(
     )
 
 
-def _ipv6_ports(service: Service) -> tuple[tuple[PublishedPort, ...], tuple[PublishedPort, ...]]:
+def _ipv6_ports(
+    service: Service, tasks: Iterable[Task]
+) -> tuple[tuple[PublishedPort, ...], tuple[PublishedPort, ...]]:
     """Returns two tuples of the service's ingress ports: those that answer over IPv6, and those that do not answer
     over IPv4.
     """
-    given = service.spec.endpoint_spec.ports if service.spec.endpoint_spec is not None else ()
-    families = PortFamilies(service.spec.labels, [(port.protocol, port.published_port) for port in given])
+    families = families_of(service, tasks)
     ports = _ingress(service.endpoint.ports)
     return (
         tuple(port for port in ports if families.has_ipv6(port.protocol, port.published, port.target)),

@@ -165,6 +165,10 @@ class OverlayMap:
             others[_KINDS[failed.kind], failed.id] = None
             if failed.kind == "service":
                 tasks |= {task.id: None for task in view.tasks.by_service(failed.id)}
+        for service in filter(None, map(view.services.get, sorted(service_ids))):
+            # The tasks tell which port serves the domains, and that port is withheld from IPv6.
+            if service.endpoint.domains and service.endpoint.ports:
+                others[Service, service.id] = None
         self._add_dependent_entries(others, has_volumes=has_volumes)
         for kind, object_id in others:
             for task in self._update_entry(kind, object_id, changed):
@@ -240,14 +244,17 @@ class OverlayMap:
         was_stale = self._stale.pop(service_id, None) is not None
         if service is not None:
             try:
-                entry = service_entry(service, self._confined, has_ipv6=self._has_ipv6_ports)
+                tasks = self._store.view.tasks.by_service(service_id)
+                entry = service_entry(service, self._confined, has_ipv6=self._has_ipv6_ports, tasks=tasks)
             except Exception as exc:  # noqa: BLE001 - the service keeps its entry
                 self._on_error(FailedObject("service", service_id), exc)
                 self._stale[service_id] = service
                 # The allow lists of its ports in mode ``host`` are in the entries of its tasks' nodes.
                 return True
         before = _put(self.state.services, "services", service_id, entry, changed)
-        return was_stale or _inherited(entry) != _inherited(before)
+        # The labels and domains of a service decide whether its ports in mode ``host`` are closed over IPv6.
+        has_host_ports = service is not None and any(p.publish_mode == "host" for p in service.endpoint.ports)
+        return was_stale or has_host_ports or _inherited(entry) != _inherited(before)
 
     def _update_closed_paths(self, changed: dict[EntryKey, object]) -> None:
         """Recomputes the entry for closed paths. A path that a service has taken stays in it until that service's

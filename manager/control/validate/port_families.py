@@ -3,11 +3,17 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL, PORTS_ALLOW_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.labels import (
+    DUAL_STACK_LABEL,
+    IPV4_ONLY_LABEL,
+    IPV6_ONLY_LABEL,
+    PORTS_ALLOW_LABEL,
+    PROJECT_LABEL,
+)
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import (
     FAMILY_LABELS,
-    PortFamilies,
+    families_of,
     mesh_ports,
     names_port,
     parse_ports,
@@ -37,6 +43,8 @@ def check_port_families(spec: ServiceSpec, present: ServiceSpec | None) -> None:
     for key in _changed(spec.labels, stored):
         if key in FAMILY_LABELS:
             _check_value(spec, key, is_new=key not in stored)
+        elif key == DUAL_STACK_LABEL:
+            parse_ports(key, spec.labels[key])
         elif meant := _label_meant_by(key):
             raise InvalidArgument(f"unknown label {excerpt(key)}, which limits no port: did you mean {meant}?")
 
@@ -86,8 +94,7 @@ def smtp_warnings(service: Service, before: Service | None, *, has_ipv6_ports: b
 
 
 def _relayed_smtp_ports(service: Service, is_on: bool) -> list[PortConfig]:
-    numbered = [(port.protocol, port.published_port) for port in mesh_ports(service.spec)]
-    families, found = PortFamilies(service.spec.labels, numbered), []
+    families, found = families_of(service), []
     for port in service.endpoint.ports:
         host_ip = port.host_ip if port.publish_mode == "host" else None
         if families.relays_smtp(port.protocol, port.published_port, port.target_port, host_ip, is_on=is_on):

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.cluster.notices import Notices
-from pyswarm.cli.composefile.cluster.ports import smtp_notices
+from pyswarm.cli.composefile.cluster.ports import smtp_notices, withheld_smtp_notices
 from pyswarm.cli.composefile.cluster.scheduling import replicas
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.cluster.values import has_health_check
@@ -159,6 +159,7 @@ def difference_lines(
             name,
         )
     smtp = smtp_notices(plan.translation.stack, has_ipv6_ports=plan.found.has_ipv6_ports)
+    smtp += withheld_smtp_notices(plan.translation.stack, has_ipv6_ports=plan.found.has_ipv6_ports).lines()
     return [*plan.translation.notices, *smtp, *notices.lines(), *_changes_of_every_project(lacking_commands)]
 
 

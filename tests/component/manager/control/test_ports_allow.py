@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from support.stack_world import StackWorld, stack_world
 
-from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
+from pyswarm.common.docker.labels import DUAL_STACK_LABEL, IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
 from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.types import ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
@@ -41,9 +41,11 @@ async def open_ports(world: StackWorld) -> list[int]:
 @pytest.mark.parametrize(
     ("is_on", "labels", "port", "remedy"),
     [
-        (True, {}, {}, f"add 25 to the service's label {IPV4_ONLY_LABEL}"),
-        (False, {}, {"PublishMode": "host"}, LABEL),
-        (False, {}, {}, ""),
+        (True, {DUAL_STACK_LABEL: "25"}, {}, f"add 25 to the service's label {IPV4_ONLY_LABEL}"),
+        (False, {DUAL_STACK_LABEL: "25"}, {"PublishMode": "host"}, LABEL),
+        (False, {DUAL_STACK_LABEL: "25"}, {}, ""),
+        (True, {}, {}, ""),
+        (True, {}, {"PublishMode": "host"}, ""),
         (True, {IPV4_ONLY_LABEL: "25"}, {}, ""),
         (True, {LABEL: "192.0.2.0/24"}, {"PublishMode": "host"}, ""),
     ],
@@ -128,6 +130,7 @@ async def test_a_port_is_limited_to_one_ip_version_however_it_is_spelled(world: 
     ("labels", "said"),
     [
         ({IPV4_ONLY_LABEL: "true"}, "give published ports"),
+        ({DUAL_STACK_LABEL: "true"}, "give published ports"),
         ({IPV6_ONLY_LABEL: "15432/tpc"}, "give published ports"),
         ({IPV4_ONLY_LABEL: "16000-15000"}, "give published ports"),
         ({IPV4_ONLY_LABEL: ""}, "is empty"),

@@ -52,6 +52,10 @@ def open_ports(translation: Translation, *, has_ipv6: bool = True) -> tuple[list
         (["0.0.0.0::80", "8080:80"], [CHOSEN_PORT, 8080], [8080]),
         (["0.0.0.0:53:53/udp", "53:53"], [53, 53], [53]),
         (["[::1]:8080:80"], [], []),
+        (["25:2525", "2525:25", "587:587", "25:25/udp"], [25, 25, 587, 2525], [25, 587]),
+        (["[::]:25:25"], [], [25]),
+        (["25:25", "[::]:25:25"], [25], [25]),
+        (["0.0.0.0:25:25", "[::]:25:25"], [25], [25]),
     ],
 )
 def test_the_address_chooses_the_ip_versions(ports: list[str], over_ipv4: list[int], over_ipv6: list[int]) -> None:

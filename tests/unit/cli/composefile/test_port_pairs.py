@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from support.translated import specs_of, translated
 
 from pyswarm.cli.composefile.cluster.differences import DIFFERENCES
-from pyswarm.cli.composefile.cluster.ports import smtp_notices
+from pyswarm.cli.composefile.cluster.ports import smtp_notices, withheld_smtp_notices
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.errors import InvalidArgument
@@ -78,7 +78,8 @@ def test_a_pair_gets_both_ports() -> None:
 @pytest.mark.parametrize(
     ("ports", "has_ipv6_ports", "is_relayed"),
     [
-        (["25:25"], True, True),
+        (["25:25"], True, False),
+        (["25:25", "[::]:25:25"], True, True),
         (["25:25"], False, False),
         (PAIR, False, True),
         (["0.0.0.0:25:25"], True, False),
@@ -91,3 +92,10 @@ def test_a_relayed_port_25_gets_a_warning(ports: list[str], has_ipv6_ports: bool
     assert smtp_notices(with_ports(ports).stack, has_ipv6_ports=has_ipv6_ports) == (
         [warning] if is_relayed else []
     )
+
+
+@pytest.mark.parametrize("ports", [["25:25"], ["0.0.0.0:25:25"], ["[::]:25:25"], ["25:25", "[::]:25:25"]])
+def test_a_port_25_without_an_address_gets_a_notice(ports: list[str]) -> None:
+    notice = f"mail: {DIFFERENCES['smtp-without-ipv6'].notice(port=25, target=25)}"
+    lines = withheld_smtp_notices(with_ports(ports).stack, has_ipv6_ports=True).lines()
+    assert lines == ([notice] if ports == ["25:25"] else [])

@@ -45,7 +45,7 @@ def test_a_task_has_an_endpoint_while_it_may_run_and_a_name_while_it_is_wanted(
         nodes={"n1": Node(id="n1", underlay_addr="192.0.2.1")},
         networks={network.id: network},
         services={},
-        tasks=SimpleNamespace(by_node=lambda _: [task]),
+        tasks=SimpleNamespace(by_node=lambda _: [task], by_service=lambda _: [task]),
     )
     (endpoint,) = overlay_state(view).endpoints.values()
     assert (endpoint.addr, endpoint.ready, endpoint.place) == ("10.77.1.5", ready, msgspec.UNSET)
@@ -102,7 +102,7 @@ def test_a_task_s_endpoint_says_how_the_task_was_published() -> None:
             nodes={"n1": Node(id="n1", underlay_addr="192.0.2.1")},
             networks={old.id: old, new.id: new},
             services={service.id: service},
-            tasks=SimpleNamespace(by_node=lambda _: [task]),
+            tasks=SimpleNamespace(by_node=lambda _: [task], by_service=lambda _: [task]),
         )
         return {network_id: e.ports for (network_id, _), e in overlay_state(view).endpoints.items()}
 
