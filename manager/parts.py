@@ -47,6 +47,7 @@ from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backups.verifying.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.relay import OwnDisk, RepositoryRelay
+from pyswarm.manager.volume_data.databases import DatabaseKeeper
 from pyswarm.manager.volume_data.drills.loop import DrillLoop
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.move_out import MoveOutLoop
@@ -156,6 +157,7 @@ class Parts:
             ("images", self.image_loop),
             ("image-checks", ImageCheckLoop(store, clock, self.queries)),
             ("operations", self.operations),
+            ("databases", DatabaseKeeper(store, clock, self.queries)),
             ("move-out", MoveOutLoop(store, clock, self.jobs, self.queries)),
             ("standby", StandbyLoop(store, clock, self.jobs, self.queries, self._collectors)),
             ("synchronous", self.synchronous),

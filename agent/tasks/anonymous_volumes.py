@@ -2,12 +2,10 @@
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from pyswarm.agent.engine.api import ContainerMount
-from pyswarm.common.docker.databases import database_mounts
+from pyswarm.common.docker.databases import anonymous_database_paths
 from pyswarm.common.docker.image_volumes import clean_path, is_cache
-from pyswarm.common.types import Mount, Task
+from pyswarm.common.types import Task
 from pyswarm.common.types.volume import is_anonymous
 
 
@@ -27,6 +25,5 @@ def anonymous_databases(task: Task, mounts: Sequence[ContainerMount]) -> list[Co
     if is_cache(task.service_labels, container):
         return []
     # Unlike the spec, the container also has the volumes of its image.
-    as_created = replace(container, mounts=tuple(Mount(type="volume", target=mount.target) for mount in mounts))
-    targets = {mount.target for mount, _ in database_mounts(as_created)}
+    targets = anonymous_database_paths(container, (mount.target for mount in mounts))
     return [mount for mount in anonymous_mounts(task, mounts) if mount.target in targets]

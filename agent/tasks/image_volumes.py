@@ -1,4 +1,6 @@
-"""Tracks the volumes that one task of a Compose project has for the ``VOLUME`` lines of its image."""
+"""Tracks the volumes that one task has for the ``VOLUME`` lines of its image: all of them in a Compose project,
+and otherwise those of a known database, together with that database's other anonymous volumes.
+"""
 
 import asyncio
 import posixpath
@@ -11,6 +13,11 @@ from pyswarm.agent.engine.imagestore import LocalImage
 from pyswarm.agent.tasks.anonymous_volumes import anonymous_databases, anonymous_mounts
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.agent.volumes.local.writes import was_written
+from pyswarm.common.docker.databases import (
+    anonymous_database_paths,
+    require_database_in_place,
+    task_keeps_database,
+)
 from pyswarm.common.docker.image_content import declared_volumes
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
@@ -19,6 +26,7 @@ from pyswarm.common.docker.image_volumes import (
     keeps_image_volumes,
     mounted_paths,
     with_declared,
+    without_volumes,
 )
 from pyswarm.common.errors import VolumeInUse
 from pyswarm.common.runtime.clock import Clock
@@ -42,7 +50,8 @@ class ImageVolumes:
         self._engine = engine
         self._clock = clock
         self._task = task
-        self._is_kept = keeps_image_volumes(task.service_labels, task.spec.container_spec)
+        self._keeps_all = keeps_image_volumes(task.service_labels, task.spec.container_spec)
+        self._keeps_database = task_keeps_database(task)
         #: The names of the volumes that count as having data, by their path in the container.
         self.written = written
         self._container: ContainerInfo | None = None
@@ -51,10 +60,9 @@ class ImageVolumes:
     @property
     def declared_paths(self) -> tuple[str, ...] | None:
         """The ``VOLUME`` paths of the image at which the task's own spec has mounts. None until the container has
-        started, and always None if the swarm does not keep the data of the image's volumes: outside a Compose
-        project, or if a label declares them a cache.
+        started, and always None outside a Compose project, or if a label declares the image's volumes a cache.
         """
-        if not self._is_kept or self._container is None or not self._container.started:
+        if not self._keeps_all or self._container is None or not self._container.started:
             return None
         declared = set(map(clean_path, self._container.declared_paths))
         return tuple(sorted(declared & mounted_paths(self._task.spec.container_spec)))
@@ -64,16 +72,18 @@ class ImageVolumes:
         nothing.
 
         The task is unchanged if it is not part of a Compose project, a label declares these volumes a cache, or
-        the image is missing. Raises FailedPrecondition if a new image would leave a volume's data behind and the
-        user could not be asked.
+        the image is missing. Raises FailedPrecondition if a new image would leave the data of a project or of a
+        known database behind, and the user has not chosen that.
         """
-        container = task.spec.container_spec
-        if not self._is_kept:
+        if not (self._keeps_all or (self._keeps_database and added_volumes(task.spec))):
             return task
-        image = image or await self._engine.image_store.find(container.image)
+        image = image or await self._engine.image_store.find(task.spec.container_spec.image)
         if image is None:
             return task
-        return with_declared(task, declared_volumes(image.content))
+        if self._keeps_all:
+            return with_declared(task, declared_volumes(image.content))
+        require_database_in_place(task, declared_volumes(image.content))
+        return task
 
     async def scan(self, container: ContainerInfo | None) -> None:
         """Checks the volumes that a started container has for the ``VOLUME`` lines of its image, and adds those
@@ -110,43 +120,59 @@ class ImageVolumes:
                 reported_s = self._clock.monotonic()
                 report()
 
-    async def remove_container(self, volumes: TaskVolumes) -> None:
+    async def remove_container(self, task: Task, volumes: TaskVolumes) -> None:
         """Removes the task's container, and the volumes that were created for it for the ``VOLUME`` lines of its
-        image and have no data to keep. Its anonymous volumes go too, but one that has a database goes into the
-        trash.
+        image and have no data to keep. Its anonymous volumes go too, unless the managers have recorded them, but
+        one that has a database goes into the trash. ``task`` is the task as the managers last sent it.
         """
         container = None
         with suppress(NoSuchContainer):
-            container = await self._engine.inspect(self._task.container_name)
-        if self._is_kept:
+            container = await self._engine.inspect(task.container_name)
+        if self._keeps_all:
             await self.scan(container)
-        databases = [] if self.written else await self._written_databases(container)
-        await self._engine.remove(self._task.container_name, with_volumes=not (self.written or databases))
-        if container is not None and databases:
-            for mount in anonymous_mounts(self._task, container.mounts):
-                await volumes.remove_anonymous(mount.volume, is_database=mount in databases)
-        for mount in self._unwritten():
-            if is_made_for(self._task, mount.target, mount.volume):
-                with suppress(VolumeInUse):
-                    await volumes.remove_scratch(mount.volume)
+        if self._keeps_all and self.written:
+            await self._engine.remove(task.container_name)
+        else:
+            await self._remove_with_anonymous(task, container, volumes)
+        if self._keeps_all:
+            for mount in self._unwritten():
+                if is_made_for(self._task, mount.target, mount.volume):
+                    with suppress(VolumeInUse):
+                        await volumes.remove_scratch(mount.volume)
 
-    async def _written_databases(self, container: ContainerInfo | None) -> list[ContainerMount]:
-        """Returns the container's mounts of anonymous volumes into which it has written a database."""
-        if container is None or not container.started:
-            return []
-        mounts = anonymous_databases(self._task, container.mounts)
-        return [mount for mount in mounts if await asyncio.to_thread(_is_written, container, mount)]
+    async def _remove_with_anonymous(
+        self, task: Task, container: ContainerInfo | None, volumes: TaskVolumes
+    ) -> None:
+        """Removes the task's container together with those anonymous volumes that the managers have not added to
+        the task's spec. A volume into which the container has written a database goes into the trash.
+        """
+        mounts = container.mounts if container is not None else ()
+        databases = []
+        if container is not None and container.started:
+            found = anonymous_databases(task, mounts)
+            databases = [mount for mount in found if await asyncio.to_thread(_is_written, container, mount)]
+        # To the engine, a recorded volume is still an anonymous volume of the container that first had it.
+        has_data = bool(databases or added_volumes(task.spec))
+        await self._engine.remove(task.container_name, with_volumes=not has_data)
+        if has_data:
+            for mount in anonymous_mounts(task, mounts):
+                await volumes.remove_anonymous(mount.volume, is_database=mount in databases)
 
     def _unwritten(self) -> list[ContainerMount]:
-        """Returns the container's mounts of volumes for the ``VOLUME`` lines of its image in which no data has
-        been found yet. The list is empty if the swarm does not keep such volumes for this task.
+        """Returns the container's mounts of the volumes that the swarm keeps once they have data, and in which no
+        data has been found yet.
         """
-        if not self._is_kept or self._container is None:
+        if not (self._keeps_all or self._keeps_database) or self._container is None:
             return []
+        mounts = [mount for mount in self._container.mounts if mount.volume]
+        if mounts and not self._keeps_all:
+            container = without_volumes(self._task.spec).container_spec
+            paths = anonymous_database_paths(container, (mount.target for mount in mounts))
+            mounts = [mount for mount in mounts if mount.target in paths]
         kept = added_volumes(self._task.spec)
         return [
             mount
-            for mount in self._container.mounts
+            for mount in mounts
             if mount.target not in self.written
             and (kept.get(mount.target) == mount.volume or is_made_for(self._task, mount.target, mount.volume))
         ]

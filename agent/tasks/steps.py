@@ -86,7 +86,7 @@ class ContainerSteps:
                 await self._evict()
             case StepKind.REMOVE:
                 await self._context.logs.until_read(self._task.id)
-                await self._image_volumes.remove_container(self._context.volumes)
+                await self._image_volumes.remove_container(self._task, self._context.volumes)
                 await self._context.files.remove(self._task)
                 self.is_removed = True
 

@@ -484,7 +484,7 @@ class Worker:
             return False
         try:
             if isinstance(manager := self._managers.get(container.task_id), TaskManager):
-                await manager.image_volumes.remove_container(self._context.volumes)
+                await manager.image_volumes.remove_container(manager.task, self._context.volumes)
             else:
                 await self._engine.remove(container.id)
         except PyswarmError as exc:

@@ -1,12 +1,20 @@
-"""Where the common database servers keep their data, and which mounts hold it. Pure."""
+"""Where the common database servers keep their data, and which mounts hold it. Pure.
+
+A Compose project keeps all its data. Of the other services, a replicated service keeps the data of a known
+database even in an anonymous volume or a bind mount, unless a label declares that data a cache.
+"""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 
-from pyswarm.common.docker.image_volumes import clean_path
+from msgspec.structs import replace
+
+from pyswarm.common.docker.image_volumes import added_volumes, clean_path, is_cache, mounted_paths, without_volumes
+from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
-from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec, Task
 
 _POSTGRESQL = "PostgreSQL"
 #: The data directories of the official images and of Bitnami's. From PostgreSQL 18 on, the official image keeps
@@ -47,6 +55,58 @@ def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
     """Returns the innermost of a container's mounts that contains ``path``, or None."""
     above = [mount for mount in container.mounts if PurePosixPath(path).is_relative_to(clean_path(mount.target))]
     return max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
+
+
+def keeps_database(spec: ServiceSpec) -> bool:
+    """Returns whether a service outside Compose projects keeps the anonymous volumes and the bind mounts in which
+    it has a known database's data. Returns False for a project's service, which needs no such exception.
+    """
+    is_replicated = not (spec.mode.is_global or spec.mode.is_job)
+    return is_replicated and _may_keep(spec.labels, spec.task_template.container_spec)
+
+
+def task_keeps_database(task: Task) -> bool:
+    """Returns what ``keeps_database`` returns for the service as it was when the task was created."""
+    is_replicated = bool(task.slot) and task.job_iteration is None
+    return is_replicated and _may_keep(task.service_labels, task.spec.container_spec)
+
+
+def _may_keep(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
+    return PROJECT_LABEL not in service_labels and not is_cache(service_labels, container)
+
+
+def is_anonymous_on_disk(mount: Mount) -> bool:
+    """Returns whether a mount is an anonymous volume that the engine creates as a new directory on its host."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    is_elsewhere = is_off_host_disk(driver) or bool(local_options(mount).get("device"))
+    return mount.type == "volume" and not mount.source and not is_elsewhere
+
+
+def anonymous_database_paths(container: ContainerSpec, volume_paths: Iterable[str]) -> set[str]:
+    """Returns the paths at which a container has a known database's data in an anonymous volume on its host.
+    ``volume_paths`` are the paths at which it gets such a volume unless its spec has a mount there, such as those
+    that its image declares with ``VOLUME``.
+    """
+    mounted = {clean_path(mount.target) for mount in container.mounts}
+    of_image = (Mount(type="volume", target=path) for path in volume_paths if clean_path(path) not in mounted)
+    as_created = replace(container, mounts=(*container.mounts, *of_image))
+    return {clean_path(mount.target) for mount, _ in database_mounts(as_created) if is_anonymous_on_disk(mount)}
+
+
+def require_database_in_place(task: Task, declared: Collection[str]) -> None:
+    """Raises FailedPrecondition if the task's image has moved the ``VOLUME`` in which the earlier tasks of its
+    replica have kept a known database, so that the database would start empty. ``declared`` are the image's
+    ``VOLUME`` paths.
+    """
+    container, kept = without_volumes(task.spec).container_spec, added_volumes(task.spec)
+    paths, mounted = set(map(clean_path, declared)), mounted_paths(container)
+    former = sorted(anonymous_database_paths(container, kept) - paths - mounted)
+    if former and (empty := sorted(paths - mounted - kept.keys())):
+        raise FailedPrecondition(
+            f"the image has moved its VOLUME from {former[0]} to {', '.join(empty)}, so the database would start "
+            f"empty: go back to the former image, or mount the volume {kept[former[0]]} where the image expects "
+            "the data"
+        )
 
 
 def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:

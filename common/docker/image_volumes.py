@@ -3,6 +3,8 @@
 A task's node reads from the image which volumes it declares. The node gives each a name, and reports the volumes
 that were written to. The managers remember these, and add their mounts to the later tasks of the same replica. The
 mounts are added only to the specs of tasks, and not to the service's own spec.
+
+Outside Compose projects, the engine names these volumes, and ``databases.py`` says which of them are remembered.
 """
 
 import hashlib
@@ -100,7 +102,7 @@ def with_declared(task: Task, declared: Iterable[str]) -> Task:
 
 
 def keeps_image_volumes(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
-    """Returns whether the data at the ``VOLUME`` paths of a service's image outlives the service's tasks. It does
+    """Returns whether the data at all ``VOLUME`` paths of a service's image outlives the service's tasks. It does
     for the services of Compose projects, unless a label declares that data to be a disposable cache.
     """
     return PROJECT_LABEL in service_labels and not is_cache(service_labels, container)
@@ -108,7 +110,7 @@ def keeps_image_volumes(service_labels: Mapping[str, str], container: ContainerS
 
 def is_cache(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
     """Returns whether a label of the service or its container declares the volumes of its image to be a cache,
-    whose data may be lost.
+    whose data may be lost. Outside Compose projects, the label also covers a known database's bind mounts.
     """
     return "cache" in (service_labels.get(IMAGE_VOLUMES_LABEL), container.labels.get(IMAGE_VOLUMES_LABEL))
 
@@ -130,9 +132,15 @@ def mounted_paths(container: ContainerSpec) -> set[str]:
     return set(map(clean_path, paths))
 
 
-def anonymous_paths(container: ContainerSpec) -> set[str]:
-    """Returns the paths at which a container's spec asks for an anonymous volume."""
-    return {clean_path(unescaped(m.target)) for m in container.mounts if m.type == "volume" and not m.source}
+def taken_paths(task: Task) -> set[str]:
+    """Returns the paths in a task's container at which no recorded volume may be added. Outside Compose projects,
+    a recorded volume takes the place of an anonymous volume that the spec asks for.
+    """
+    container = task.spec.container_spec
+    if PROJECT_LABEL in task.service_labels:
+        return mounted_paths(container)
+    anonymous = (mount for mount in container.mounts if mount.type == "volume" and not mount.source)
+    return mounted_paths(container) - {clean_path(unescaped(mount.target)) for mount in anonymous}
 
 
 def effective_mounts(container: ContainerSpec) -> list[Mount]:
@@ -171,12 +179,13 @@ def _path_in_name(path: str) -> str:
 
 def is_made_for(task: Task, path: str, name: str) -> bool:
     """Returns whether ``name`` is the volume that would be newly made for this task for a ``VOLUME`` of its image
-    at ``path``. Returns False if the task's spec itself mounts something there.
+    at ``path``. Returns False if the path is one of the task's ``taken_paths``.
 
-    Any anonymous volume's name counts too, because up to release 0.3 pyswarm let Docker Engine name such volumes.
+    Any anonymous volume's name counts too, because Docker Engine names such volumes outside Compose projects, and
+    did so in projects up to release 0.3.
     """
     is_named = name == new_name(task, path) or is_anonymous(name, {})
-    return is_named and path not in mounted_paths(task.spec.container_spec)
+    return is_named and path not in taken_paths(task)
 
 
 def added_volumes(spec: TaskSpec) -> dict[str, str]:
@@ -190,14 +199,15 @@ def with_volumes(task: Task, names: Mapping[str, str]) -> Task:
     """Returns the task with new mounts for the ``VOLUME`` paths of its image, in place of any that were added
     before. ``names`` has the name of the volume for each path in the container.
     """
-    spec, stack = without_volumes(task.spec), task.service_labels.get(STACK_LABEL, "")
+    spec, stack = without_volumes(task.spec), task.service_labels.get(STACK_LABEL)
+    of_stack = {STACK_LABEL: stack} if stack else {}
     targets = {escaped(path): name for path, name in sorted(names.items())}
     added = (
         Mount(
             type="volume",
             source=name,
             target=target,
-            volume_options=VolumeOptions(labels={STACK_LABEL: stack, IMAGE_VOLUME_LABEL: target}),
+            volume_options=VolumeOptions(labels={**of_stack, IMAGE_VOLUME_LABEL: target}),
         )
         for target, name in targets.items()
     )

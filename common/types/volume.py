@@ -4,8 +4,9 @@ import enum
 import re
 from collections.abc import Mapping
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.copies import CopyState, MovedAway, Predecessor, Provenance, SetAside
 from pyswarm.common.types.large_data import PendingLargeData
 from pyswarm.common.types.replication import Replication, StandbyStatus
@@ -37,7 +38,8 @@ class ImageMount(Object, frozen=True):
     service_name: str = ""
     slot: int = 0
     target: str = ""
-    #: Set for an anonymous volume that the service has brought from Docker Swarm. No later service gets it.
+    #: Set outside Compose projects, for a known database's anonymous volume and for an anonymous volume that the
+    #: service has brought from Docker Swarm. No later service outside a Compose project gets such a volume.
     service_id: str = ""
 
 
@@ -267,6 +269,8 @@ class Volume(Object, frozen=True):
     moved_away: MovedAway | None = None
     #: For a path in a restored swarm whose host has joined again: when it was recorded for the host's former node.
     first_recorded_at: datetime | None = None
+    #: For a known database's anonymous volume: whether its service was removed, so that it goes into the trash.
+    is_discarded: Annotated[bool, Since(10)] = False
 
     @property
     def is_on_drbd(self) -> bool:

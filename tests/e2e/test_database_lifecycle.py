@@ -1,5 +1,8 @@
-"""PostgreSQL keeps its rows from its first start to its second creation, however its service is created."""
+"""PostgreSQL keeps its rows from its first start to its second creation, however its service is created and
+its data is mounted.
+"""
 
+import enum
 import json
 import re
 import subprocess
@@ -11,11 +14,16 @@ from typing import Any
 import pytest
 from support import debian_image, postgres
 from support.cluster import Cluster, RunningTask
+from support.env import wait_until
 from support.volume_commands import pyswarm
+
+from pyswarm.common.volumes.names import on_host
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
 
 _TIMEOUT_S = 400.0
+#: Like the official image, it declares its data directory as a ``VOLUME``.
+IMAGE = "postgres-like:15"
 #: The data directory of the official image, in which pyswarm recognizes a database.
 PGDATA = "/var/lib/postgresql/data"
 ENV = f"{postgres.ENV} PGDATA={PGDATA}"
@@ -34,13 +42,28 @@ FILL = f'{PREPARE}{postgres.AS_POSTGRES} pg_ctl start; psql -c "{FIRST_ROW}"; {p
 Done = subprocess.CompletedProcess[str]
 
 
-class Database(ABC):
-    """The service ``NAME_db`` with the volume ``NAME_data``. A subclass creates it in its own way."""
+class Storage(enum.Enum):
+    """How the data directory is mounted."""
 
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
-        self.cluster, self.file = cluster, directory / "compose.yaml"
-        self.name = type(self).__name__.lower()
-        self.service, self.volume = f"{self.name}_db", f"{self.name}_data"
+    VOLUME = "volume"
+    IMAGE = "image"
+    BIND = "bind"
+
+
+class Database(ABC):
+    """The service ``NAME_db``, which runs on a worker. A subclass creates it in its own way."""
+
+    #: Whether a ``VOLUME`` of the image still has its data after the service was removed and created again.
+    keeps_image_volume = False
+
+    def __init__(self, cluster: Cluster, directory: Path, storage: Storage) -> None:
+        self.cluster, self.file, self.storage = cluster, directory / "compose.yaml", storage
+        self.name = f"{type(self).__name__.lower()}-{storage.value}"
+        self.service = f"{self.name}_db"
+        #: The name of the volume or the host's path that has the data. The swarm names the volume of an image.
+        self.source = {Storage.VOLUME: f"{self.name}_data", Storage.BIND: f"/srv/{self.name}"}.get(storage, "")
+        #: The rows that the database has to have.
+        self.rows = ["before"]
 
     @abstractmethod
     def deploy(self, release: str) -> Done:
@@ -54,12 +77,14 @@ class Database(ABC):
 
     def write_file(self, release: str, **keys: Any) -> str:
         service = {
-            "image": debian_image.NAME,
+            "image": IMAGE,
             "command": ["sh", "-ec", SERVE.replace("$", "$$")],
             "environment": {"RELEASE": release},
             "stop_signal": "SIGINT",
-            "volumes": [f"data:{PGDATA}"],
+            "deploy": {"placement": {"constraints": ["node.role==worker"]}},
         }
+        if self.storage is not Storage.IMAGE:
+            keys["volumes"] = [f"{'data' if self.storage is Storage.VOLUME else self.source}:{PGDATA}"]
         self.file.write_text(json.dumps({"services": {"db": service | keys}, "volumes": {"data": {}}}))
         return str(self.file)
 
@@ -81,9 +106,10 @@ class Plain(Database):
         if self.run("service", "inspect", self.service).returncode == 0:
             return self.run("service", "update", "-q", f"--env-add=RELEASE={release}", self.service)
         create = ("service", "create", "-q", "--no-resolve-image", f"--name={self.service}")
-        mount = f"--mount=source={self.volume},target={PGDATA}"
-        options = (mount, f"--env=RELEASE={release}", "--stop-signal=SIGINT")
-        return self.run(*create, *options, debian_image.NAME, "sh", "-ec", SERVE)
+        options = [f"--env=RELEASE={release}", "--stop-signal=SIGINT", "--constraint=node.role==worker"]
+        if self.storage is not Storage.IMAGE:
+            options.append(f"--mount=type={self.storage.value},source={self.source},target={PGDATA}")
+        return self.run(*create, *options, IMAGE, "sh", "-ec", SERVE)
 
     def remove(self) -> Done:
         return self.run("service", "rm", self.service)
@@ -99,6 +125,8 @@ class Stack(Database):
 
 
 class Project(Database):
+    keeps_image_volume = True
+
     def deploy(self, release: str) -> Done:
         file = self.write_file(release, restart="always")
         return self.run("compose", "-p", self.name, "-f", file, "up", "--wait", "--pull=never")
@@ -113,10 +141,26 @@ def succeeded(done: Done) -> str:
     return done.stdout + done.stderr
 
 
-def start_on_existing_data(database: Database) -> None:
-    run = ("run", "--rm", "--network=none", f"--volume={database.volume}:{PGDATA}", debian_image.NAME)
-    database.cluster.lab.docker("h3", *run, "sh", "-ec", FILL, timeout_s=_TIMEOUT_S)
+def first_start(database: Database) -> None:
+    """Starts the database on h3. A named volume or a path has the first row already. The other hosts have an empty
+    directory at the path, in which a database would start without an error.
+    """
+    lab = database.cluster.lab
+    if database.storage is Storage.BIND:
+        for host in database.cluster.hosts:
+            lab.sh(host, "mkdir", database.source)
+    if database.storage is not Storage.IMAGE:
+        run = ("run", "--rm", "--network=none", f"--volume={database.source}:{PGDATA}", IMAGE)
+        lab.docker("h3", *run, "sh", "-ec", FILL, timeout_s=_TIMEOUT_S)
+    if database.storage is not Storage.VOLUME:
+        succeeded(database.run("node", "update", "--availability=pause", "h2"))
     succeeded(database.deploy("1"))
+    succeeded(database.run("node", "update", "--availability=active", "h2"))
+    if database.storage is Storage.IMAGE:
+        database.query(FIRST_ROW)
+        task = database.task()
+        mounts = json.loads(lab.docker(task.node, "inspect", "--format={{json .Mounts}}", task.container).stdout)
+        (database.source,) = (mount["Name"] for mount in mounts if mount["Destination"] == PGDATA)
 
 
 def update(database: Database) -> None:
@@ -133,7 +177,7 @@ def failed_update(database: Database) -> None:
 def drain(database: Database) -> None:
     """Drains the host without its data. The command has to say where the rows are, and the task has to wait."""
     said = succeeded(database.run("node", "update", "--availability=drain", "--wait", "h3"))
-    assert re.search(rf"{database.service}\.1 runs nowhere: .*volume {database.volume} .*is on h3", said), said
+    assert re.search(rf"{database.service}\.1 runs nowhere: .*volume {database.source} .*is on h3", said), said
     assert not database.cluster.running(database.service)
     succeeded(database.run("node", "update", "--availability=active", "h3"))
 
@@ -144,44 +188,71 @@ def drain_with_data(database: Database) -> None:
     succeeded(database.run("node", "update", "--availability=active", "h3"))
 
 
+def loss_of_host(database: Database) -> None:
+    """Cuts the power of the database's host, and continues from a backup. The host returns with its old data."""
+    cluster, lost = database.cluster, database.task().node
+    ref = on_host(lost, database.source)
+    (volume,) = json.loads(database.run("volume", "inspect", ref).stdout)
+    assert volume["Pyswarm"]["Protection"].get("BackupEvery"), "the swarm's default schedule covers the data"
+    succeeded(database.run("volume", "backup", ref))
+    cluster.lab.off(lost)
+    wait_until(lambda: cluster.node_state(lost) == "down", 120, f"{lost} is down", interval_s=1.0)
+    succeeded(database.run("node", "failover", "--force", lost))
+    assert database.task().node != lost
+    cluster.lab.up(len(cluster.hosts))
+    cluster.wait_ready()
+
+
 def removal_and_creation(database: Database) -> None:
     succeeded(database.remove())
     succeeded(database.deploy("3"))
     assert database.inside("echo $RELEASE") == "3"
+    if database.storage is Storage.IMAGE and not database.keeps_image_volume:
+        database.query(FIRST_ROW)  # fails if the table exists
+        database.rows = ["before"]
+        trash = ("volume", "ls", "--deleted", "--quiet")
+        wait_until(lambda: database.source in database.run(*trash).stdout, 120, "the trash has it", interval_s=1.0)
 
 
 STEPS: tuple[Callable[[Database], None], ...] = (
-    start_on_existing_data,
+    first_start,
     update,
     failed_update,
     drain,
     drain_with_data,
+    loss_of_host,
     removal_and_creation,
 )
 
 
 @pytest.fixture(scope="module")
 def swarm() -> Iterator[Cluster]:
-    """Three hosts with the image. A busy h3 is the last host that the scheduler would choose by itself."""
+    """Three hosts with the image, in a swarm of plain ``swarm init``. A busy h3 is the last host that the
+    scheduler would choose by itself.
+    """
     with Cluster.on_a_new_lab("life", hosts=3, managers=1) as cluster:
-        postgres.import_image(cluster, cluster.hosts)
+        for host in cluster.hosts:
+            archive = str(debian_image.root_file_system())
+            cluster.lab.docker(host, "import", f"--change=VOLUME {PGDATA}", archive, IMAGE, timeout_s=_TIMEOUT_S)
         create = ("service", "create", "-d", "--no-resolve-image", "--init", "--name=ballast", "--replicas=2")
         pyswarm(cluster, *create, "--constraint=node.hostname==h3", "busybox:latest", "sleep", "1d")
         yield cluster
 
 
+@pytest.mark.parametrize("storage", Storage, ids=lambda storage: storage.value)
 @pytest.mark.parametrize("kind", [Plain, Stack, Project])
 def test_a_database_has_its_rows_after_each_step(
-    swarm: Cluster, tmp_path: Path, kind: Callable[[Cluster, Path], Database]
+    swarm: Cluster, tmp_path: Path, kind: Callable[[Cluster, Path, Storage], Database], storage: Storage
 ) -> None:
-    database, rows = kind(swarm, tmp_path), ["before"]
+    database = kind(swarm, tmp_path, storage)
     swarm.wait_running("ballast", 2)
     try:
         for step in STEPS:
             step(database)
-            assert database.query("select name from steps order by id") == rows, f"after {step.__name__}"
-            rows += database.query(f"insert into steps (name) values ('{step.__name__}') returning name")  # noqa: S608
-        assert len(rows) == len(STEPS) + 1
+            assert database.query("select name from steps order by id") == database.rows, f"after {step.__name__}"
+            database.query(f"insert into steps (name) values ('{step.__name__}')")  # noqa: S608
+            database.rows.append(step.__name__)
     finally:
         database.remove()
-        database.run("node", "update", "--availability=active", "h3")
+        for host in ("h2", "h3"):
+            database.run("node", "update", "--availability=active", host)

@@ -15,6 +15,7 @@ from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.docker.image_volumes import added_volumes, with_volumes
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Mount, Task
@@ -45,7 +46,7 @@ async def test_only_the_volume_with_data_outlives_its_container(
 
     # As after a restart of the daemon, which has seen nothing of this.
     volumes = ImageVolumes(engine, SystemClock(), task, {})
-    await volumes.remove_container(TaskVolumes(engine, plain_volumes(engine)))
+    await volumes.remove_container(task, TaskVolumes(engine, plain_volumes(engine)))
     (left,) = (volume for volume in await engine.volumes() if volume.name not in before)
     assert volumes.written == {"/data": left.name}
     assert left.name.startswith("web-data.1.") is is_named
@@ -87,7 +88,7 @@ async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
         await host.engine.start(task.container_name)
         dockerd.docker("wait", task.container_name)
         volumes = ImageVolumes(host.engine, SystemClock(), task, {})
-        await volumes.remove_container(TaskVolumes(host.engine, host.volumes))
+        await volumes.remove_container(task, TaskVolumes(host.engine, host.volumes))
         assert {volume.name for volume in await host.engine.volumes()} - before == {named}
         parcels = [host.volumes.trash.parcel(entry.id) for entry in await host.volumes.deleted()]
         assert [parcel and parcel.record.is_left_by_task for parcel in parcels] == [True] * len(rows)
@@ -95,6 +96,34 @@ async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
         for name in deleted:
             await host.undelete(name)
         assert [host.row_in_container(name) for name in deleted] == rows
+
+
+async def test_a_database_outside_a_project_reports_its_volume_which_stays_once_it_is_recorded(
+    engine: DockerEngine, dockerd: Dockerd, task: Task
+) -> None:
+    command = ("sh", "-c", "echo precious > /data/row; echo other > /bin/other")
+    container = replace(task.spec.container_spec, env=("PGDATA=/data/pg",), command=command, args=())
+    task = replace(task, service_labels={}, spec=replace(task.spec, container_spec=container))
+    before = {volume.name for volume in await engine.volumes()}
+    volumes = ImageVolumes(engine, SystemClock(), task, {})
+    await engine.create(await volumes.mounted(task, None), [], egress=False)
+    await engine.start(task.container_name)
+    dockerd.docker("wait", task.container_name)
+    await volumes.scan(await engine.inspect(task.container_name))
+
+    recorded = with_volumes(task, volumes.written)
+    await volumes.remove_container(recorded, TaskVolumes(engine, plain_volumes(engine)))
+    (left,) = {volume.name for volume in await engine.volumes()} - before
+    assert volumes.written == {"/data": left}
+    await engine.remove_volume(left, force=False)
+
+
+async def test_a_database_outside_a_project_is_refused_an_image_that_has_moved_its_volume(
+    engine: DockerEngine, task: Task
+) -> None:
+    task = with_volumes(replace(task, service_labels={}), {"/var/lib/mysql": "kept"})
+    with pytest.raises(FailedPrecondition, match="has moved its VOLUME from /var/lib/mysql to /bin, /data"):
+        await ImageVolumes(engine, SystemClock(), task, {}).mounted(task, None)
 
 
 async def test_a_kept_volume_is_mounted_only_where_the_image_declares_one(
@@ -119,5 +148,5 @@ async def test_the_mounts_at_a_volume_line_are_reported_once_the_container_has_s
         await volumes.scan(await engine.inspect(task.container_name))
         assert (before_start, volumes.declared_paths) == (None, ("/data",))
     finally:
-        await volumes.remove_container(TaskVolumes(engine, plain_volumes(engine)))
+        await volumes.remove_container(task, TaskVolumes(engine, plain_volumes(engine)))
         await engine.remove_volume("declared-data", force=True)

@@ -37,8 +37,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "walk-image-volume-lost",
         "the next task of a slot gets the volumes of its image",
         "with_image_volumes",
-        "keeps_image_volumes(task.service_labels, container)",
-        "False",
+        "not names or is_cache(task.service_labels, container)",
+        "True",
         _WALKS,
     ),
     safeguard(

@@ -1,9 +1,11 @@
-"""Safeguards of the data in the volumes of a project's images."""
+"""Safeguards of the data in the volumes of a project's images, and of a known database's data outside projects."""
 
 from safeguard import Mutant, safeguard
 
 _MANAGERS = "component/manager/resources/volume_records/test_image_volumes.py"
 _ANONYMOUS = "integration/test_image_volumes.py::test_only_an_anonymous_volume_with_a_database_goes_into_the_trash"
+_DATABASES = "component/manager/volume_data/test_databases.py"
+_OUTSIDE = "integration/test_image_volumes.py::test_a_database_outside_a_project"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -26,8 +28,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "adopted-volume-removed",
         "an anonymous volume with data outlives its container",
         "ImageVolumes.remove_container",
-        "with_volumes=not (self.written or databases)",
-        "with_volumes=not databases",
+        "if self._keeps_all and self.written:",
+        "if False:",
         "integration/test_image_volumes.py::test_only_the_volume_with_data_outlives_its_container",
     ),
     safeguard(
@@ -45,5 +47,85 @@ MUTANTS: tuple[Mutant, ...] = (
         " and clean_path(mount.target) not in named",
         "",
         _ANONYMOUS,
+    ),
+    safeguard(
+        "database-volume-unrecorded",
+        "a known database's anonymous volume is recorded",
+        "_kept_paths",
+        "return anonymous_database_paths(without_volumes(task.spec).container_spec, written)",
+        "return ()",
+        f"{_DATABASES}::test_a_database_stays_with_its_data_and_fails_over_from_its_default_backup",
+    ),
+    safeguard(
+        "database-path-not-followed",
+        "a known database's later tasks stay with its recorded path",
+        "_paths_outside_project",
+        "if keeps_database(service.spec):",
+        "if False:",
+        f"{_DATABASES}::test_a_database_stays_with_its_data_and_fails_over_from_its_default_backup",
+    ),
+    safeguard(
+        "database-path-on-share-recorded",
+        "a path on a file server ties no database to a host",
+        "record_paths_of",
+        "info.share or ",
+        "",
+        f"{_DATABASES}::test_a_path_on_a_file_server_is_not_recorded",
+    ),
+    safeguard(
+        "database-path-asked-once",
+        "a host that has not reported on a database's path is asked again",
+        "record_paths_of",
+        "is_settled = False",
+        "pass",
+        f"{_DATABASES}::test_a_path_is_recorded_only_once_its_host_has_answered",
+    ),
+    safeguard(
+        "database-replicas-share-path",
+        "a database's new replica is not sent to another replica's path",
+        "_path_for",
+        " if is_shared else []",
+        "",
+        f"{_DATABASES}::test_a_new_replica_is_not_sent_to_the_path_of_another_replica",
+    ),
+    safeguard(
+        "database-successor-without-path",
+        "a task that was prepared on another host before its slot's path was recorded is replaced",
+        "_pass_on_to_tasks",
+        "replace_outdated(tx, misplaced)",
+        "pass",
+        f"{_DATABASES}::test_a_successor_that_was_prepared_elsewhere_before_the_record_never_starts",
+    ),
+    safeguard(
+        "named-database-volume-discarded",
+        "a volume that a service mounts by its name outlasts the service",
+        "goes_with_service",
+        "if any(own.source == volume.spec.name for own in container.mounts):",
+        "if False:",
+        f"{_DATABASES}::test_an_image_that_moves_its_volume_pauses_the_update",
+    ),
+    safeguard(
+        "database-volume-of-former-service",
+        "a service that is created again does not get the former service's volume",
+        "recorded_volumes",
+        "bool(task.service_id) and mount.service_id == task.service_id",
+        "True",
+        f"{_DATABASES}::test_the_volume_of_a_removed_service_goes_into_the_trash_and_can_be_undeleted",
+    ),
+    safeguard(
+        "recorded-database-volume-removed",
+        "a database's recorded volume outlives the container for which the engine made it",
+        "ImageVolumes._remove_with_anonymous",
+        "bool(databases or added_volumes(task.spec))",
+        "bool(databases)",
+        f"{_OUTSIDE}_reports_its_volume_which_stays_once_it_is_recorded",
+    ),
+    safeguard(
+        "moved-database-volume-ignored",
+        "a database does not start empty on an image that has moved its VOLUME",
+        "ImageVolumes.mounted",
+        "require_database_in_place(task, declared_volumes(image.content))",
+        "pass",
+        f"{_OUTSIDE}_is_refused_an_image_that_has_moved_its_volume",
     ),
 )

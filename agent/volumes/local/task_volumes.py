@@ -63,14 +63,14 @@ class TaskVolumes:
         """Checks the host paths that a task mounts. Raises FailedPrecondition if the task would start without the
         data of a recorded path, for example because its disk is not mounted.
 
-        For the task of a Compose project, it also raises FailedPrecondition if a symbolic link leads a mount out
-        of restored or moved data, and the swarm has a record of the mounted path or would refuse to back up the
-        link's target.
+        For a task with recorded paths or of a Compose project, it also raises FailedPrecondition if a symbolic
+        link leads a mount out of restored or moved data, and the project has a record of the mounted path or the
+        swarm would refuse to back up the link's target.
         """
         for volume in task.volumes:
             if is_path(volume.name):
                 await self._host.paths.require_for_task(volume)
-        if PROJECT_LABEL in task.service_labels:
+        if task.paths or PROJECT_LABEL in task.service_labels:
             recorded = decode_paths(task.service_labels.get(PATHS_LABEL, ""))
             for source in filter(None, map(source_of, task.spec.container_spec.mounts)):
                 await self._host.paths.require_no_received_link(source, is_recorded=source in recorded)

@@ -13,23 +13,19 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.image_volumes import with_volumes
-from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Service, Task, Volume, VolumeInfo, VolumeSpec
+from pyswarm.common.types import Service, Task, VolumeInfo, VolumeSpec
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.takeover import FormerReplica, ServiceStart
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.volumes.first_claims import claim_found
-from pyswarm.manager.resources.volume_records.claims import put_volume
 from pyswarm.manager.resources.volume_records.groups import next_task
-from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
-from pyswarm.manager.resources.volume_records.ownership import with_stacks
-from pyswarm.manager.resources.volume_records.paths import paths_on
-from pyswarm.manager.resources.volume_records.presence import as_inspected, with_inner_disks
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
+from pyswarm.manager.resources.volume_records.paths import claim_path
 
 
 class FoundData(NamedTuple):
@@ -55,7 +51,7 @@ def record_brought(
         _record_anonymous(tx, task, replica, found)
         for spec in named_volumes(task) if replica.slot else ():
             if is_path(spec.name):
-                _record_path(tx, task, spec.name, found.paths[task.node_id][spec.name])
+                claim_path(tx, task, spec.name, found.paths[task.node_id][spec.name])
             elif info := found.volumes.get(spec.name, {}).get(task.node_id):
                 _record_volume(tx, task, spec, info)
     return service, warnings
@@ -96,14 +92,4 @@ def _record_anonymous(tx: Transaction, task: Task, replica: FormerReplica, found
             ref = on_host(tx.view.nodes.display_name(task.node_id), excerpt(name))
             raise FailedPrecondition(f"the volume {ref}, which {task.service_name} had at {target}, is gone")
         mount = ImageMount(task.service_name, task.slot, target, task.service_id)
-        labels = {key: text for key, text in mounted[name].labels.items() if text or key != STACK_LABEL}
-        _record_volume(tx, task, replace(mounted[name], labels=labels, image_mount=mount), info)
-
-
-def _record_path(tx: Transaction, task: Task, path: str, info: PathInfo) -> None:
-    new = Volume(id=volume_id(task.node_id, path), spec=VolumeSpec(name=path), node_id=task.node_id, uid=new_id())
-    volume = tx.view.volumes.get(new.id) or with_inner_disks(as_inspected(new, info), info)
-    put_volume(tx, replace(volume, claims=(*volume.claims, claim_of(task))))
-    for labelled in with_stacks(tx.view, paths_on(tx.view, task.node_id)):
-        if labelled != tx.view.volumes.get(labelled.id):
-            tx.update(labelled)
+        _record_volume(tx, task, replace(mounted[name], image_mount=mount), info)

@@ -4,7 +4,13 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import shared_database_warnings
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
+from pyswarm.common.docker.databases import (
+    anonymous_database_paths,
+    is_anonymous_on_disk,
+    keeps_database,
+    shared_database_warnings,
+)
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
     clean_path,
@@ -14,7 +20,6 @@ from pyswarm.common.docker.image_volumes import (
 )
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.update_order import START_FIRST
-from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
@@ -57,7 +62,10 @@ class VolumeWarnings:
         found += order_warnings(service, written)
         if PROJECT_LABEL in service.spec.labels:
             return [*found, *volume_warnings(service, ()), *_image_volume_warnings(service, declared, written)]
-        return found + volume_warnings(service, declared, _brought_paths(self._store.view, service))
+        kept = _brought_paths(self._store.view, service)
+        if keeps_database(service.spec) and self._store.can_store(NEW_FORMAT):
+            kept |= anonymous_database_paths(service.spec.task_template.container_spec, declared)
+        return found + volume_warnings(service, declared, kept)
 
     def of_rollback(self, service: Service) -> list[str]:
         """Returns the warnings about the volumes of a service that was just rolled back."""
@@ -109,7 +117,7 @@ def volume_warnings(service: Service, image_volumes: Collection[str], kept: Coll
         if path not in mounted:
             anonymous[path] = " (a VOLUME of the image)"
     for mount in writable:
-        if _is_anonymous(mount):
+        if is_anonymous_on_disk(mount):
             anonymous[clean_path(mount.target)] = ""
     return [
         f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
@@ -168,7 +176,7 @@ def order_warnings(service: Service, image_mounts: Iterable[Mount] = ()) -> Iter
 
 def _image_mounts(view: View, service: Service) -> list[Mount]:
     """Returns the mounts that the service's tasks have for ``VOLUME`` paths of their image, one for each path."""
-    if not keeps_image_volumes(service.spec.labels, service.spec.task_template.container_spec):
+    if is_cache(service.spec.labels, service.spec.task_template.container_spec):
         return []
     written = dict(item for task in view.tasks.by_service(service.id) for item in added_volumes(task.spec).items())
     return [Mount(type="volume", source=name, target=path) for path, name in written.items()]
@@ -183,9 +191,3 @@ def _is_scaled(former: Service, service: Service) -> bool:
         getattr(old, field) == getattr(new, field)
         for field in ("task_template", "update_config", "rollback_config")
     )
-
-
-def _is_anonymous(mount: Mount) -> bool:
-    """Returns whether a volume mount is anonymous: each task gets a new, empty directory on its host."""
-    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    return not mount.source and not is_off_host_disk(driver) and not (driver and driver.options.get("device"))

@@ -33,7 +33,7 @@ _REMEDIES = {
     protection.Gap.NO_OTHER_HOST: "Add a node, or a store with 'pyswarm backup store add'.",
 }
 _UNRECORDED_REMEDIES: dict[_Kind, str] = {
-    "path": "Host paths are not backed up: keep data in a named volume.",
+    "path": "This host path is not backed up: keep data in a named volume.",
     "volume": "A volume named after its node is not backed up: copy the data to a volume with a fixed name.",
 }
 

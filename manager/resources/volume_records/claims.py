@@ -12,6 +12,7 @@ node, unless the service is global or has ``--volume-placement free``.
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.backup import Backup
@@ -27,7 +28,7 @@ from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
-from pyswarm.manager.resources.volume_records.image_mounts import with_shadowing
+from pyswarm.manager.resources.volume_records.image_mounts import goes_with_service, with_shadowing
 from pyswarm.manager.resources.volume_records.locations import (
     Namesakes,
     is_binding,
@@ -149,7 +150,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
             volume = with_predecessors(tx, volume, replace(task, node_id=node_id))
         if spec.name in replaceable and Dataset(volume).is_missing_on_host:
             volume = replace(volume, has_data=False, is_missing=False)
-        volume = replace(volume, last_used_on="")
+        volume = replace(volume, last_used_on="", is_discarded=False)
         if volume != stored:
             tx.update(volume)
         task_volume = _for_task(tx.view, volume)
@@ -240,10 +241,12 @@ def namesakes_in(view: View, name: str) -> Namesakes:
 def release_service(tx: Transaction, service: Service) -> None:
     """Updates the volume records for a service that is being removed. Its claims lose the service's id, so that
     they no longer keep a task on a node. The volumes that were made for ``VOLUME`` paths of its image note whether
-    the service still used them.
+    the service still used them, and whether they are to go into the trash.
     """
     for stored in list(tx.view.volumes.values()):
         volume = with_shadowing(stored, service)
+        if goes_with_service(volume, service) and tx.can_store(NEW_FORMAT):
+            volume = replace(volume, is_discarded=True)
         if any(claim.service_id == service.id for claim in volume.claims):
             if _is_fallback(tx.view, volume, service):
                 volume = replace(volume, claims=(VolumeClaim(service_name=service.spec.name),))

@@ -4,34 +4,26 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.image_volumes import (
-    anonymous_paths,
-    is_cache,
-    keeps_image_volumes,
-    mounted_paths,
-    with_volumes,
-)
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.databases import anonymous_database_paths
+from pyswarm.common.docker.image_volumes import is_cache, mounted_paths, taken_paths, with_volumes, without_volumes
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import BackupSpec
 
 
 def with_image_volumes(volumes: Iterable[Volume], task: Task) -> Task:
     """Returns the task with mounts for those of the ``volumes`` that were made for ``VOLUME`` paths of its image,
-    for the same slot of its service. A path at which the task mounts something else is left out. The task is
-    unchanged if its service has declared such volumes disposable.
-
-    Outside Compose projects, a task gets only the volumes that its service has brought from Docker Swarm.
+    for the same slot of its service. A path at which the task mounts something else is left out, and so is a
+    volume that the task mounts by its name outside a Compose project. The task is unchanged if its service has
+    declared such volumes disposable.
     """
-    container = task.spec.container_spec
-    if keeps_image_volumes(task.service_labels, container):
-        names, taken = recorded_volumes(volumes, task), mounted_paths(container)
-    else:
-        brought = (v for v in volumes if v.spec.image_mount and v.spec.image_mount.service_id == task.service_id)
-        names = recorded_volumes(brought, task) if task.service_id else {}
-        taken = mounted_paths(container) - anonymous_paths(container) if names else set()
+    container, names = task.spec.container_spec, recorded_volumes(volumes, task)
     if not names or is_cache(task.service_labels, container):
         return task
+    if PROJECT_LABEL not in task.service_labels:
+        own = {mount.source for mount in without_volumes(task.spec).container_spec.mounts}
+        names = {path: name for path, name in names.items() if name not in own}
+    taken = taken_paths(task)
     return with_volumes(task, {path: name for path, name in names.items() if path not in taken})
 
 
@@ -39,18 +31,38 @@ def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
     """Returns the names of those ``volumes`` that were made for ``VOLUME`` paths of the task's image, for the same
     slot of its service. The result is keyed by the path in the container.
 
-    The volumes are found by the service's name instead of its id, so they outlast ``compose down``.
+    In a Compose project, the volumes are found by the service's name, so they outlast ``compose down``. Elsewhere
+    they are found by the service's ID, so a service that is removed and created again starts without them.
     """
     names = {}
     for volume in volumes:
         mount = volume.spec.image_mount
         if mount is None or (mount.service_name, mount.slot) != (task.service_name, task.slot):
             continue
-        is_same_stack = volume.spec.labels.get(STACK_LABEL) == task.service_labels.get(STACK_LABEL)
+        if PROJECT_LABEL in task.service_labels:
+            is_same_stack = volume.spec.labels.get(STACK_LABEL) == task.service_labels.get(STACK_LABEL)
+            is_own = is_same_stack and not volume.is_discarded
+        else:
+            is_own = bool(task.service_id) and mount.service_id == task.service_id
         # A global service, whose slot is 0, has separate volumes on each node.
-        if is_same_stack and (task.slot or volume.node_id == task.node_id):
+        if is_own and (task.slot or volume.node_id == task.node_id):
             names[mount.target] = volume.spec.name
     return names
+
+
+def goes_with_service(volume: Volume, removed: Service) -> bool:
+    """Returns whether the volume is to go into the trash because the service ``removed`` is removed. That holds
+    for the anonymous volume of a known database outside Compose projects, unless a service mounts it by its name.
+    """
+    mount, spec = volume.spec.image_mount, removed.spec
+    if mount is None or mount.service_id != removed.id or PROJECT_LABEL in spec.labels:
+        return False
+    if not mount.slot or spec.mode.is_job or any(c.service_id not in ("", removed.id) for c in volume.claims):
+        return False
+    container = spec.task_template.container_spec
+    if any(own.source == volume.spec.name for own in container.mounts):
+        return False
+    return mount.target in anonymous_database_paths(replace(container, mounts=()), [mount.target])
 
 
 def with_shadowing(volume: Volume, removed: Service) -> Volume:

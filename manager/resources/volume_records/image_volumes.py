@@ -1,22 +1,26 @@
 """Records the volumes that were made for an image's ``VOLUME`` paths once a task has written to them, and gives
-them to the later tasks of the same service replica (slot). This is done only in Compose projects.
+them to the later tasks of the same service replica (slot). Outside Compose projects, this is done only for the
+anonymous volumes of a known database, and only for as long as the service exists.
 
 From then on such a volume keeps its replica on its node, as a named volume does. This module makes no record for a
 volume that was never written to, so that the volume keeps no task on its node.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
+from pyswarm.common.docker.databases import anonymous_database_paths, keeps_database
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
     clean_path,
     is_made_for,
     keeps_image_volumes,
     with_volumes,
+    without_volumes,
 )
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Service, Task, Volume
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.consensus.state import Transaction, View
@@ -33,17 +37,19 @@ MAX_VOLUMES_OF_SLOT, MAX_PATH_CHARS = 64, 4096
 
 def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> list[Task]:
     """Stores records for the volumes that were made for ``VOLUME`` paths of a task's image, and to which the task
-    has written. ``written`` is the node's report: volume names by the path in the container. This is done only in
-    Compose projects, and not if the service has declared such volumes disposable.
+    has written. ``written`` is the node's report: volume names by the path in the container. Only the volumes that
+    the service keeps are recorded.
 
     Returns the tasks of the same slot that have to be replaced, because they are placed already but lack the
     slot's recorded volumes.
     """
     view = tx.view
     service = _present_service(view, task)
-    labels = service.spec.labels if service is not None else task.service_labels
-    new = {path: name for path, name in written.items() if _may_record(view, task, path, name)}
-    if not new or not keeps_image_volumes(labels, task.spec.container_spec):
+    kept_paths = _kept_paths(tx, task, service, written)
+    new = {
+        path: name for path, name in written.items() if path in kept_paths and _may_record(view, task, path, name)
+    }
+    if not new:
         return []
     # Where two tasks of a slot ran side by side, the first one to write counts.
     known = recorded_volumes(view.volumes.values(), task)
@@ -61,6 +67,19 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
     if service is None:
         return []
     return _pass_on_to_later_tasks(tx, task, service)
+
+
+def _kept_paths(tx: Transaction, task: Task, service: Service | None, written: Collection[str]) -> Collection[str]:
+    """Returns those of the ``written`` paths in a task's container whose volumes are to outlast the task."""
+    labels = service.spec.labels if service is not None else task.service_labels
+    if keeps_image_volumes(labels, task.spec.container_spec):
+        return written
+    if service is None or service.id != task.service_id or not keeps_database(service.spec):
+        return ()
+    # A leader of the previous release would not remove the volumes with their service.
+    if not tx.can_store(NEW_FORMAT):
+        return ()
+    return anonymous_database_paths(without_volumes(task.spec).container_spec, written)
 
 
 def _pass_on_to_later_tasks(tx: Transaction, task: Task, service: Service) -> list[Task]:
@@ -124,7 +143,9 @@ def _record(tx: Transaction, task: Task, service: Service | None, path: str, nam
     its image.
     """
     spec = next(spec for spec in named_volumes(task) if spec.name == name)
-    spec = replace(spec, image_mount=ImageMount(service_name=task.service_name, slot=task.slot, target=path))
+    is_by_id = service is not None and PROJECT_LABEL not in service.spec.labels
+    mount = ImageMount(task.service_name, task.slot, path, task.service_id if is_by_id else "")
+    spec = replace(spec, image_mount=mount)
     stored = tx.view.volumes.get(volume_id(task.node_id, name))
     volume = stored or Volume(id=volume_id(task.node_id, name), node_id=task.node_id)
     claim = replace(claim_of(task), service_id=service.id if service is not None else "")

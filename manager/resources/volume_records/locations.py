@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import NamedTuple
 
+from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import follows, follows_by_name, needs_several_hosts
@@ -260,12 +261,14 @@ def _path_for(task: Task, volumes: Collection[Volume], find: FindService) -> lis
     path on different hosts.
 
     The same path on another host is other data. So a record counts only if the task's own service or Compose
-    project has kept data there, or else if the path was restored and no service has used it yet.
+    project has kept data there, or else if the path was restored and no service has used it yet. Outside
+    projects, a database's new replica is not sent to the data of another replica.
     """
     project = task.service_labels.get(PROJECT_LABEL, "")
+    is_shared = bool(project) or not any(database_mounts(task.spec.container_spec))
     return (
         _of_slot(task, volumes)
-        or _of_service(task, volumes)
+        or (_of_service(task, volumes) if is_shared else [])
         or [v for v in volumes if Dataset(v).owners.has_claim_of(project, find)]
         or _newest([v for v in volumes if Dataset(v).is_from_restore and not v.claims])
     )

@@ -35,6 +35,7 @@ class PathKeeper(StoreLoop):
         self._is_due |= (
             (isinstance(obj, Volume) and is_path(obj.spec.name))
             or (isinstance(obj, Service) and PATHS_LABEL in obj.spec.labels)
+            or (isinstance(event.old, Service) and bool(event.old.paths))
             or (isinstance(obj, Operation) and obj.state.ended)
         )
 

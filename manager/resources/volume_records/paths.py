@@ -6,6 +6,8 @@ keeps a path like a volume: it can back the path up, and keeps tasks on its host
 - Nested paths normally share the record of the outermost path that is written to.
 - If that outer path has its backups turned off, is declared a cache, or has large data that is not backed up yet,
   the written paths inside it have records of their own.
+- Outside projects, no label is needed. A known database's path is recorded once the database runs there, and any
+  path that a service brings from Docker Swarm is recorded in the takeover. Each replica has a path of its own.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,7 +15,9 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.databases import database_mounts, keeps_database
 from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.image_volumes import is_cache
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.path_labels import INCLUDE, path_label
 from pyswarm.common.docker.recorded_paths import (
@@ -27,8 +31,9 @@ from pyswarm.common.docker.recorded_paths import (
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.colocation import follows_by_name
-from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types import ContainerSpec, Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.copies import SetAsideReason
+from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.service import TakeoverStage
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
 from pyswarm.common.volumes.names import is_path
@@ -37,8 +42,9 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
-from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
+from pyswarm.manager.resources.volume_records.mounts import claim_of, innermost, unrecorded_binds, volume_id
 from pyswarm.manager.resources.volume_records.ownership import with_stacks
+from pyswarm.manager.resources.volume_records.presence import as_inspected, with_inner_disks
 from pyswarm.manager.resources.volume_records.removed import remember_removed
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.states import set_aside_of
@@ -62,6 +68,11 @@ def _sources(spec: ServiceSpec) -> set[str]:
     return set(filter(None, map(source_of, spec.task_template.container_spec.mounts)))
 
 
+def database_sources(container: ContainerSpec) -> set[str]:
+    """Returns the host paths in which a container keeps a known database's data."""
+    return {source_of(mount) for mount, _ in database_mounts(container)} - {""}
+
+
 def _uses_of(spec: ServiceSpec) -> dict[str, PathUse]:
     """Returns how the service uses each host path in its ``PATHS_LABEL`` that the swarm may keep like a volume:
     whether it writes there, and with which volume settings. Paths that it does not mount are left out, so that a
@@ -81,14 +92,11 @@ def with_paths(tx: Transaction, service: Service) -> Service:
     volumes, so that its tasks stay with them. They include written paths that are yet to get a record.
 
     A path stays listed for as long as its record names the service as a user, so that a rollback finds it. But
-    ``paths`` is empty for a service that is in no Compose project, is global, has ``--volume-placement free``, or
-    has more replicas than one host may run. A service from Docker Swarm keeps the paths that it has brought.
+    ``paths`` is empty for a project's service that is global, has ``--volume-placement free``, or has more
+    replicas than one host may run.
     """
-    if service.move_in is TakeoverStage.STARTED and PROJECT_LABEL not in service.spec.labels:
-        claimed = (v.spec.name for v in tx.view.volumes.values() if _is_claimed(v, service.spec.name))
-        brought = list(filter(is_path, claimed))
-        used = {innermost(brought, source) for source in _sources(service.spec)}
-        return replace(service, paths=tuple(sorted(used - {""})))
+    if PROJECT_LABEL not in service.spec.labels:
+        return replace(service, paths=_paths_outside_project(tx.view, service))
     is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
     if not (is_named and follows_by_name(service)):
         return replace(service, paths=())
@@ -103,6 +111,35 @@ def with_paths(tx: Transaction, service: Service) -> Service:
         elif use.is_written and not innermost(found, path):
             found.append(path)
     return replace(service, paths=tuple(sorted(set(found))))
+
+
+def _paths_outside_project(view: View, service: Service) -> tuple[str, ...]:
+    """Returns the recorded paths of a service that is in no Compose project: those with a known database's data,
+    and those that the service has brought from Docker Swarm.
+    """
+    sources = _sources(service.spec) if service.move_in is TakeoverStage.STARTED else set()
+    if keeps_database(service.spec):
+        # While an update is paused, the replacement of an old task has the mounts of the previous spec.
+        for spec in filter(None, (service.spec, service.previous_spec)):
+            sources |= database_sources(spec.task_template.container_spec)
+    if not sources:
+        return ()
+    claimed = [
+        v.spec.name for v in view.volumes.values() if is_path(v.spec.name) and _is_claimed(v, service.spec.name)
+    ]
+    return tuple(sorted({innermost(claimed, source) for source in sources} - {""}))
+
+
+def claim_path(tx: Transaction, task: Task, path: str, info: PathInfo) -> None:
+    """Records that the slot of a task outside Compose projects keeps data in a path of the task's node. ``info``
+    is the node's report about the path.
+    """
+    new = Volume(id=volume_id(task.node_id, path), spec=VolumeSpec(name=path), node_id=task.node_id, uid=new_id())
+    volume = tx.view.volumes.get(new.id) or with_inner_disks(as_inspected(new, info), info)
+    put_volume(tx, _with_claims(volume, [claim_of(task)]))
+    for labelled in with_stacks(tx.view, paths_on(tx.view, task.node_id)):
+        if labelled != tx.view.volumes.get(labelled.id):
+            tx.update(labelled)
 
 
 def _is_claimed(volume: Volume, service_name: str) -> bool:
@@ -200,7 +237,8 @@ def regroup(tx: Transaction, node_id: str) -> bool:
     """
     view, records = tx.view, paths_on(tx.view, node_id)
     names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
-    services = [s for s in map(view.services.by_name, names) if s is not None and PATHS_LABEL in s.spec.labels]
+    users = filter(None, map(view.services.by_name, names))
+    services = [s for s in users if PATHS_LABEL in s.spec.labels or PROJECT_LABEL not in s.spec.labels]
     locked = {record_id for op in view.operations.values() if not op.state.ended for record_id in op.spec.volumes}
     usable = (DataCondition.INTACT, DataCondition.NOT_MADE)
     settled = {path: v for path, v in records.items() if Dataset(v).condition(view) in usable}
@@ -219,7 +257,7 @@ def regroup(tx: Transaction, node_id: str) -> bool:
     for service in services:
         if (changed := with_paths(tx, service)) != service:
             tx.update(changed)
-        tasks += _tasks_with_new_paths(view, changed)
+        tasks += tasks_with_new_paths(view, changed)
     for task in tasks[:_MAX_TASKS]:
         tx.update(task)
     _forget_bound_volumes(tx, node_id)
@@ -292,7 +330,13 @@ def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> b
     one of the ``others``, a recorded path further in. The service stays while it may roll back. It also stays if
     ``path`` is not among the service's ``paths`` yet, because it was then entered for an update that is still to
     come.
+
+    Outside Compose projects, only a known database leaves, once a label declares its data a cache.
     """
+    spec, container = service.spec, service.spec.task_template.container_spec
+    if PROJECT_LABEL not in spec.labels:
+        has_database = any(is_within(source, path) for source in database_sources(container))
+        return has_database and is_cache(spec.labels, container) and service.move_in is TakeoverStage.NONE
     if path not in service.paths or _may_roll_back(view, service):
         return False
     mounted = {source for source in _sources(service.spec) if is_within(source, path)}
@@ -316,7 +360,7 @@ def _differs_beyond_mounts(task: Task, service: Service) -> bool:
     return replace(own, mounts=wanted.mounts) != wanted
 
 
-def _tasks_with_new_paths(view: View, service: Service) -> Iterator[Task]:
+def tasks_with_new_paths(view: View, service: Service) -> Iterator[Task]:
     """Yields each task whose ``paths`` differ from its service's, with the service's paths. A task that is placed
     already is left out unless all these paths are recorded on its node.
     """

@@ -1,6 +1,7 @@
 """The agents of simulated hosts: they run the leader's tasks, and answer its queries."""
 
 import asyncio
+import hashlib
 import math
 import random
 from collections.abc import Callable
@@ -11,7 +12,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_declared
+from pyswarm.common.docker.databases import (
+    anonymous_database_paths,
+    require_database_in_place,
+    task_keeps_database,
+)
+from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, with_declared, with_volumes
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable, causes_of
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
@@ -262,8 +268,9 @@ class Agents(StoreLoop):
 def _remove(host: Host, task_id: str) -> None:
     """Removes a task's container, together with the volumes of its image that were never written to."""
     if (container := host.containers.pop(task_id, None)) is not None:
-        for path in added_volumes(container.task.spec).keys() - container.written.keys():
-            host.volumes.pop(new_name(container.task, path), None)
+        for name in added_volumes(container.task.spec).values():
+            if name not in container.written.values():
+                host.volumes.pop(name, None)
 
 
 def _declared_paths(task: Task) -> tuple[str, ...] | None:
@@ -276,6 +283,13 @@ def _declared_paths(task: Task) -> tuple[str, ...] | None:
 
 
 def _with_image_volume(task: Task) -> Task:
+    container = task.spec.container_spec
+    if task_keeps_database(task) and container.image in IMAGE_PATHS:
+        declared = [IMAGE_PATHS[container.image]]
+        require_database_in_place(task, declared)
+        anonymous = anonymous_database_paths(container, declared)
+        names = {path: hashlib.sha256(f"{task.id}{path}".encode()).hexdigest() for path in anonymous}
+        return with_volumes(task, names | added_volumes(task.spec))
     paths = _declared_paths(task)
     return with_declared(task, paths) if paths else task
 

@@ -155,6 +155,8 @@ class Host:
     mount_point: str = "/srv"
     #: Where the paths that are symbolic links lead. ``volumes`` has their data under the name of the link.
     links: dict[str, str] = field(default_factory=dict)
+    #: The source of the network file system that has all its paths, if any.
+    share: str = ""
     #: The directories that are the mount points of disks.
     disks: set[str] = field(default_factory=set)
     #: The marks of the paths that have continued on other hosts.
@@ -271,6 +273,7 @@ class Host:
         return PathInfo(
             state=self.path_state(path),
             mount_point=self.mount_point_of(path),
+            share=self.share,
             free_bytes=self.free_bytes,
             left_out=left_out,
             refusal=left_out or ("is a symbolic link" if path in self.links else ""),

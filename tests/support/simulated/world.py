@@ -68,6 +68,7 @@ from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backups.verifying.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
+from pyswarm.manager.volume_data.databases import DatabaseKeeper
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.move_out import MoveOutLoop
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
@@ -205,6 +206,7 @@ class World:
             PathKeeper(store, clock),
             RejoinWatcher(store, clock, queries),
             operations,
+            DatabaseKeeper(store, clock, queries),
             MoveOutLoop(store, clock, jobs, queries),
             StandbyLoop(store, clock, jobs, queries, collectors),
             self.drbd.leader,

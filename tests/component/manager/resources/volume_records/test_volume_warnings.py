@@ -89,16 +89,18 @@ def test_anonymous_volumes_are_named(mount: Mount, declared: tuple[str, ...], wh
 
 async def test_a_volume_of_the_image_is_found_on_a_node_and_named_except_when_scaling() -> None:
     async with running(2) as (cluster, (_, two)):
-        two.engine.image_store.add("postgres:16", b"layer", Volumes={"/var/lib/postgresql/data": {}})
+        two.engine.image_store.add("postgres:16", b"layer", Volumes={"/var/lib/postgresql/data": {}, "/logs": {}})
         client, said = cluster.client(), list[str]()
         service = await client.create_service(spec_with(), warn=said.append)
-        assert ["at /var/lib/postgresql/data (a VOLUME of the image)" in text for text in said] == [True]
+        # The database's own volume is kept.
+        assert ["at /logs (a VOLUME of the image)" in text for text in said] == [True]
         forced = replace(service.spec.task_template, force_update=1)
         for spec, warnings in (
             (service.spec, 1),
             (replace(service.spec, mode=service_spec("pg", 2).mode), 0),
             (replace(service.spec, task_template=forced), 1),
-            (spec_with(volume(target="/var/lib/postgresql/data")), 0),
+            (spec_with(volume(target="/logs")), 0),
+            (spec_with(labels={"pyswarm.image-volumes": "cache"}), 2),
         ):
             said.clear()
             service = await client.update_service(service.id, service.version.index, spec, warn=said.append)

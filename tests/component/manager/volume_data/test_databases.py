@@ -1,0 +1,235 @@
+"""On a simulated swarm: a known database outside Compose projects keeps its image's volume and its bind mount."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from support.encodings import is_encoded_as
+from support.simulated.agents import IMAGE_PATHS
+from support.simulated.host import Container, Data, Host
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.docker.image_volumes import added_volumes
+from pyswarm.common.types import Task, TaskState, TaskStatus, Volume
+from pyswarm.manager.consensus.state import Transaction, entry
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.volume_data.databases import record_paths_of
+
+pytestmark = pytest.mark.slow
+
+GOLDEN = Path(__file__).parents[3] / "golden/state/discarded_volume_v10.hex"
+PGDATA, PATH = IMAGE_PATHS["pg:17"], "/srv/db"
+BIND = f"--mount type=bind,source={PATH},target={PGDATA}"
+CACHE = "pyswarm.image-volumes=cache"
+SETTLE_S = 20
+
+both_mounts = pytest.mark.parametrize("mount", ["", BIND], ids=["image", "bind"])
+
+
+class Admin:
+    """Runs commands for the service ``db``. Each task that starts adds the next number to its data."""
+
+    world: World
+
+    def started(self, host: Host, container: Container) -> None:
+        container.written = added_volumes(container.task.spec)
+        for name in container.volumes.values():
+            directory = host.volumes[name]
+            directory.data = (*directory.data, len(directory.data) + 1)
+
+    def stopping(self, host: Host, container: Container) -> None: ...
+    def deleted(self, host: Host, data: Data, is_backup: bool) -> None: ...
+
+    def run(self, command: str) -> str:
+        outcome = self.world.pyswarm(*command.split())
+        assert outcome.is_ok, outcome.output
+        self.world.wait(SETTLE_S)
+        return outcome.output
+
+    def create(self, options: str, image: str = "pg:17") -> str:
+        return self.run(f"service create -d --no-resolve-image --name db {options} {image}")
+
+    def running(self) -> list[Task]:
+        tasks = self.world.store.view.tasks.values()
+        return [task for task in tasks if task.service_name == "db" and task.is_serving]
+
+    def home(self) -> Host:
+        (task,) = self.running()
+        return self.world.host(task.node_id)
+
+    def data(self) -> Data:
+        """Returns what the running task has in its volume or path."""
+        (task,) = self.running()
+        (name,) = set(self.home().containers[task.id].volumes.values())
+        return self.home().volumes[name].data
+
+    def records(self) -> list[Volume]:
+        return list(self.world.store.view.volumes.values())
+
+    def lose(self, host: Host) -> None:
+        self.world.run(self.world.lose(host))
+        self.world.wait(SETTLE_S)
+
+    def set_common_format(self, number: int) -> None:
+        """Sets the newest format that all managers read."""
+        self.world.store._common_format = lambda: number
+
+
+@pytest.fixture
+def admin(tmp_path: Path) -> Iterator[Admin]:
+    admin = Admin()
+    with simulated_swarm(tmp_path, 0, admin, workers=3) as admin.world:
+        yield admin
+
+
+@both_mounts
+def test_a_database_stays_with_its_data_and_fails_over_from_its_default_backup(admin: Admin, mount: str) -> None:
+    admin.run("swarm update --volume-backup-every 1h")
+    admin.create(mount)
+    home = admin.home()
+    admin.run(f"node update --availability drain {home.name}")
+    assert not admin.running()
+    admin.run(f"node update --availability active {home.name}")
+    admin.run("service update -d --force db")
+    assert (admin.home(), admin.data()) == (home, (1, 2, 3))
+
+    admin.world.wait(3700)
+    admin.lose(home)
+    admin.run(f"node failover --force {home.name}")
+    assert (admin.home() is not home, admin.data()) == (True, (1, 2, 3, 4))
+
+
+@both_mounts
+@pytest.mark.parametrize(
+    "options",
+    [f"--label {CACHE}", f"--container-label {CACHE}", "--mode global", "--mode replicated-job"],
+    ids=["label", "container-label", "global", "job"],
+)
+def test_a_cache_a_global_service_and_a_job_get_no_record(admin: Admin, mount: str, options: str) -> None:
+    admin.create(f"{mount} {options}")
+    assert not admin.records()
+
+
+def test_a_service_without_a_known_database_gets_no_record(admin: Admin) -> None:
+    admin.create(f"--mount type=bind,source={PATH},target=/uploads", "app:1")
+    assert admin.running()
+    assert not admin.records()
+
+
+@both_mounts
+def test_a_running_database_is_recorded_once_all_managers_are_upgraded(admin: Admin, mount: str) -> None:
+    admin.set_common_format(previous_release.FORMAT)
+    admin.create(mount)
+    (task,) = admin.running()
+    assert not admin.records()
+    admin.set_common_format(previous_release.NEW_FORMAT)
+    admin.run("node update --label-add upgraded=true m1")
+    assert [record.node_id for record in admin.records()] == [task.node_id]
+    assert [other.id for other in admin.running()] == [task.id]
+
+
+def test_a_path_on_a_file_server_is_not_recorded(admin: Admin) -> None:
+    for host in admin.world.hosts:
+        host.share = "nas:/export"
+    admin.create(BIND)
+    assert admin.running()
+    assert not admin.records()
+
+
+def test_a_path_is_recorded_only_once_its_host_has_answered(admin: Admin) -> None:
+    for host in admin.world.hosts:
+        host.inspection_s = 100
+    admin.create(BIND)
+    assert not admin.records()
+    admin.home().inspection_s = 0
+    admin.world.wait(SETTLE_S)
+    assert [record.spec.name for record in admin.records()] == [PATH]
+
+
+def test_a_successor_that_was_prepared_elsewhere_before_the_record_never_starts(admin: Admin) -> None:
+    admin.set_common_format(previous_release.FORMAT)
+    admin.create(BIND)
+    (old,), home, store = admin.running(), admin.home(), admin.world.store
+    elsewhere = next(host for host in admin.world.hosts[1:] if host is not home)
+    status = TaskStatus(state=TaskState.ASSIGNED)
+    successor = replace(old, id="next", node_id=elsewhere.node_id, status=status, replaces=old.id)
+    reports = {volume_id(home.node_id, PATH): home.inspect_paths([PATH])[0]}
+
+    def record(tx: Transaction) -> None:
+        tx.create(replace(successor, desired_state=TaskState.READY))
+        record_paths_of(tx, old.id, reports)
+        assert not tx.view.tasks.find(successor.id).is_wanted
+
+    admin.world.run(store.update(record))
+    admin.world.wait(SETTLE_S)
+    assert (admin.home(), admin.data()) == (home, (1,))
+
+
+def test_a_new_replica_is_not_sent_to_the_path_of_another_replica(admin: Admin) -> None:
+    admin.create(f"{BIND} --replicas-max-per-node 1")
+    admin.run("service scale -d db=3")
+    homes = {task.slot: task.node_id for task in admin.running()}
+    admin.run("service update -d --force --update-parallelism 0 db")
+    assert (len(homes), {task.slot: task.node_id for task in admin.running()}) == (3, homes)
+
+
+def test_the_label_for_caches_releases_a_recorded_path(admin: Admin) -> None:
+    admin.create(BIND)
+    home = admin.home()
+    admin.run(f"service update -d --label-add {CACHE} db")
+    assert (admin.records(), home.volumes[PATH].data) == ([], (1,))
+    admin.run(f"node update --availability drain {home.name}")
+    assert admin.home() is not home
+
+
+def test_a_path_outlasts_its_service(admin: Admin) -> None:
+    admin.create(BIND)
+    home = admin.home()
+    admin.run("service rm db")
+    admin.run(f"service create -d --no-resolve-image --name busy --constraint node.id=={home.node_id} app")
+    admin.create(BIND)
+    assert (admin.home(), admin.data()) == (home, (1, 2))
+
+
+def test_the_volume_of_a_removed_service_goes_into_the_trash_and_can_be_undeleted(admin: Admin) -> None:
+    admin.run("swarm update --volume-trash 7d")
+    admin.create("")
+    home, (record,) = admin.home(), admin.records()
+    admin.lose(home)
+    admin.run("service rm db")
+    admin.create("")
+    assert admin.data() == (1,)
+    admin.world.bring_back(home)
+    admin.world.wait(SETTLE_S)
+    assert record.spec.name not in home.volumes
+
+    admin.run(f"volume undelete {record.spec.name}")
+    admin.run("service rm db")
+    admin.create(f"--mount source={record.spec.name},target={PGDATA}")
+    assert (admin.home(), admin.data()) == (home, (1, 2))
+
+
+def test_an_image_that_moves_its_volume_pauses_the_update(admin: Admin) -> None:
+    admin.create("")
+    (old,), (record,) = admin.running(), admin.records()
+    admin.run("service update -d --no-resolve-image --image pg:18 db")
+    status = admin.world.store.view.services.find("db").update_status
+    assert status is not None
+    assert (status.state, [task.id for task in admin.running()]) == ("paused", [old.id])
+    assert f"mount the volume {record.spec.name}" in admin.run("service ps --no-trunc db")
+
+    admin.run(f"service update -d --mount-add source={record.spec.name},target={IMAGE_PATHS['pg:18']} db")
+    assert admin.data() == (1, 2)
+    admin.run("service rm db")
+    assert [other.uid for other in admin.records()] == [record.uid], "a volume that is mounted by its name stays"
+
+
+def test_the_mark_of_a_discarded_volume_is_stored_in_format_10() -> None:
+    volume, golden = Volume(id="v", is_discarded=True), GOLDEN.read_text().strip()
+    assert format_of(volume) == previous_release.NEW_FORMAT
+    assert is_encoded_as(entry.encode_object(volume), golden)
+    assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume
