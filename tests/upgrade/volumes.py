@@ -47,7 +47,7 @@ _FIRST_WITH_TRASH = 7
 def upgrade_volumes(release: Release) -> int:
     """Runs the scenario on a lab of its own. Returns how many checks failed."""
     release.install()
-    with Lab("upvo") as lab:
+    with Lab(f"upv{release.format}") as lab:
         with step(f"a manager and two workers of release {release.version}"), release.daemons():
             lab.up(len(HOSTS))
             _form(lab, release.program("pyswarm"))
@@ -139,8 +139,10 @@ class Scenario:
 
     def _wait_for_sessions(self) -> None:
         """Waits until every host answers the leader's requests."""
+        # This release's client refuses a manager that is older than the previous release.
+        hosts = Hosts(self._lab, PREVIOUS.program("pyswarm"))
         for host in HOSTS:
-            self._hosts.wait_for_node(host, "ready")
+            hosts.wait_for_node(host, "ready")
         cluster = Cluster(self._lab, hosts=len(HOSTS), managers=1)
         wait_until(lambda: all(map(cluster.has_session, HOSTS)), LIMIT_S, "every agent has a session")
 
