@@ -71,6 +71,9 @@ DRILL_SKIP_LABEL = "pyswarm.drill.skip"
 #: On a service or its containers: with the value ``true``, its project's scheduled drills rehearse newer images.
 #: The operation of a rehearsal has this label too.
 DRILL_PULL_LABEL = "pyswarm.drill.pull"
+#: On a service or its containers: with the value ``true``, a known database on a file server is replaced as soon
+#: as its node is down, although its task may still run there.
+AUTO_FAILOVER_LABEL = "pyswarm.database.auto-failover"
 #: On a service or its containers: with the value ``false``, its tag is not checked for a newer image.
 IMAGE_CHECK_LABEL = "pyswarm.image.check"
 #: On a task's container. It tells pyswarm's containers from those of Docker Swarm, which have the following labels

@@ -13,6 +13,7 @@ from typing import Final
 
 from pyswarm.common.docker.engine_socket import KEEP_LABEL
 from pyswarm.common.docker.labels import (
+    AUTO_FAILOVER_LABEL,
     DNS_LABEL,
     DOMAIN_ALLOW_LABEL,
     DOMAIN_AUTH_LABEL,
@@ -42,6 +43,7 @@ _OF_CONTAINERS = (
     *DOMAIN_LABELS,
     PORTS_ALLOW_LABEL,
     IMAGE_VOLUMES_LABEL,
+    AUTO_FAILOVER_LABEL,
     KEEP_LABEL,
     DRILL_CHECK_LABEL,
     DRILL_EVERY_LABEL,

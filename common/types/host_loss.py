@@ -11,7 +11,7 @@ class LossOutcome(StrEnum):
 
     #: The service continues on other hosts, without any command.
     CONTINUES = "continues"
-    #: The service continues from copies of its volumes, after ``node failover``.
+    #: The service continues after ``node failover``, usually from copies of its volumes.
     FAILOVER = "failover"
     #: The service cannot continue.
     BLOCKED = "blocked"

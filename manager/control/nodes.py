@@ -33,6 +33,7 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.nodes.nat import public_addr, require_reachable
 from pyswarm.manager.resources.volume_records import forget_node
+from pyswarm.manager.resources.volume_records.former_writers import needs_node_failover
 from pyswarm.manager.resources.volume_records.losses import (
     has_current_volumes,
     last_copies_on,
@@ -352,6 +353,11 @@ def _removal_warnings(view: View, node_id: str, data: _DataOnNode, remedies: lis
             "it again"
         )
     warnings += remedies
+    if databases := {task.service_name for task in view.tasks.by_node(node_id) if needs_node_failover(view, task)}:
+        warnings.append(
+            f"the database of {', '.join(sorted(databases))} may now start on another node: make sure that the "
+            f"host of node {node_id} is off, because two writers would corrupt data on a file server"
+        )
     if data.lost_volumes:
         warnings.append(f"node {node_id} has the last standby or backup of the lost volume {data.lost_volumes}")
     if data.backups:

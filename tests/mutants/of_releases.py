@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 DATABASES = "orchestrator/test_database_order.py"
+SHARED = "recovery/test_shared_databases.py"
 PAUSED = "orchestrator/test_paused_updates.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -149,5 +150,77 @@ MUTANTS: tuple[Mutant, ...] = (
         "if ports.inherited and (",
         "if False and (",
         "agent/tasks/test_port_readiness.py",
+    ),
+    safeguard(
+        "file-server-slot-waits",
+        "a prepared task waits for a database on a file server whose node is down",
+        "PlanContext.has_stopped",
+        "not outlasts_silence(task, self.service)",
+        "True",
+        f"{DATABASES}::test_a_prepared_successor_waits_for_a_database_whose_node_falls_silent",
+    ),
+    safeguard(
+        "file-server-gate",
+        "a task waits for the former writer of its data on another node",
+        "StartGate.refusal",
+        "self._writers.awaited_by(task)",
+        "()",
+        f"{SHARED}::test_a_further_replica_waits",
+    ),
+    safeguard(
+        "file-server-stopping",
+        "a task waits while a removed database stops on another node",
+        "FormerWriters._is_awaited",
+        "return not task.is_wanted or task.service_id not in self._view.services",
+        "return False",
+        f"{DATABASES}::test_a_database_waits_for_that_of_a_removed_service_on_another_node",
+    ),
+    safeguard(
+        "file-server-path",
+        "a host path that is not known to be local may be on a file server",
+        "shared_mounts",
+        " or _is_on_unknown_disk(task, mount)",
+        "",
+        f"{SHARED}::test_the_replacement_waits_for_the_command_that_the_status_names",
+    ),
+    safeguard(
+        "file-server-device",
+        "volumes of different names are the same data if they have one export",
+        "_comparable_specs",
+        "(mount.source, _device_of(mount))",
+        "(mount.source,)",
+        f"{SHARED}::test_a_service_of_another_name_waits_on_the_same_data",
+    ),
+    safeguard(
+        "file-server-same-name",
+        "a service waits for the removed service of its name",
+        "have_same_data",
+        "        return True\n",
+        "        pass\n",
+        f"{SHARED}::test_a_service_of_the_same_name_waits_whatever_its_volume_is_called",
+    ),
+    safeguard(
+        "file-server-keeps-task",
+        "a database on a file server keeps running if its host returns",
+        "Fitness.keeps_until_replaced",
+        "outlasts_silence(task, self._service)",
+        "False",
+        f"{SHARED}::test_the_database_keeps_running_if_its_host_returns",
+    ),
+    safeguard(
+        "file-server-not-orphaned",
+        "a database on a file server is not given up after a day",
+        "_orphan_reason",
+        "if outlasts_silence(task, service):",
+        "if False:",
+        f"{SHARED}::test_neither_a_day_nor_a_new_leader_releases_it",
+    ),
+    safeguard(
+        "file-server-handover",
+        "the failover of another volume does not give up a database on a file server",
+        "hand_over",
+        "not needs_node_failover(tx.view, task)",
+        "True",
+        f"{SHARED}::test_the_failover_of_another_volume_does_not_release_it",
     ),
 )

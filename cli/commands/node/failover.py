@@ -66,9 +66,9 @@ def _plan(client: Client, ref: str, **query: str) -> Any:
 
 def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> tuple[Any, Any]:
     """Shows the plan for continuing a lost node's services on other nodes, and starts that failover. Unless
-    ``force`` is set, first asks for confirmation if the failover would move volumes, or replicas that are tied to
-    the node by their ports. Returns the plan and the API's object for the running failover. Starts over, a few
-    times at most, if the plan has changed in the meantime.
+    ``force`` is set, first asks for confirmation if the failover would move volumes, or start replicas that wait
+    for the node. Returns the plan and the API's object for the running failover. Starts over, a few times at most,
+    if the plan has changed in the meantime.
 
     For a node that is not down, nothing is shown: the managers refuse the request if the node is up, and wait a
     limited time for a silent node to count as down.
@@ -78,7 +78,7 @@ def _begin(client: Client, ref: str, query: dict[str, str], *, force: bool) -> t
         if plan["IsDown"]:
             emit_lines(plan_lines(plan))
             warn(None, unread_store_warnings(plan))
-            if _loses_data(plan):
+            if _loses_data(plan) or any(service["Outcome"] == "failover" for service in plan["Services"]):
                 _confirm(client, escaped(plan["Hostname"]), force=force)
         try:
             return plan, client.post(f"/pyswarm/nodes/{plan['NodeID']}/failover", token=plan["Token"], **query)

@@ -11,6 +11,7 @@ import msgspec
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.labels import (
+    AUTO_FAILOVER_LABEL,
     DNS_LABEL,
     DRILL_PULL_LABEL,
     DRILL_SKIP_LABEL,
@@ -81,6 +82,7 @@ def check_service(spec: ServiceSpec, present: ServiceSpec | None = None) -> None
     check_switch_label(labels_of(spec), DRILL_PULL_LABEL)
     check_switch_label(labels_of(spec), DRILL_SKIP_LABEL)
     check_switch_label(labels_of(spec), IMAGE_CHECK_LABEL)
+    check_switch_label(labels_of(spec), AUTO_FAILOVER_LABEL)
     drill_interval_s(spec)
     check_mode(spec)
     check_domains(spec)

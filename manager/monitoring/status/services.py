@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
 from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.services.task_texts import split_note
 from pyswarm.common.services.update_messages import split_at_quotes
@@ -36,6 +37,7 @@ from pyswarm.manager.monitoring.status.slots import (
     slot_troubles,
 )
 from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import has_other_build
@@ -215,6 +217,9 @@ def _explain(
     if trouble.symptom is Symptom.UNREADY:
         return explain_unready(service, task, view.nodes.display_name(task.node_id))
     if trouble.symptom is Symptom.UNPLACED:
+        writer = FormerWriters(view).silent_writer(task)
+        if writer is not None and (placement is None or not placement.rejections):
+            return _explain_silent_writer(view, writer)
         return _explain_unplaced(service, task, placement)
     if trouble.symptom is Symptom.PAUSED:
         node = view.nodes.get(task.node_id)
@@ -253,6 +258,17 @@ def _explain(
     remedy = "Check whether its image is still being downloaded, and whether its health check passes."
     detail = found.text if found is not None and found.text not in cause else ""
     return Explanation("is slow to start", cause, remedy, (why,), detail)
+
+
+def _explain_silent_writer(view: View, writer: Task) -> Explanation:
+    host = view.nodes.display_name(writer.node_id)
+    return Explanation(
+        "waits, so that its database gets no second writer",
+        f"Task {writer.id} may still run on {host}, which is down, and its data may be on a file server.",
+        f"Bring {host} back, or switch it off and then run the command. With the label "
+        f"{AUTO_FAILOVER_LABEL}=true, the service does not wait.",
+        (command_line("pyswarm node failover", view.nodes.ref_of(writer.node_id)),),
+    )
 
 
 def _explain_unplaced(service: Service, task: Task, placement: TaskDiagnosis | None) -> Explanation:

@@ -3,7 +3,8 @@
 A slot is a numbered replica, such as ``web.3``, that successive tasks fill. As a rule, a slot is in trouble if:
 
 - its tasks fail, until a new task runs. After repeated failures, the new task must also have run for a while;
-- the scheduler has found no node for its task for some seconds;
+- the scheduler has found no node for its task for some seconds, or the task waits for a database on a node that is
+  down;
 - its task is paused;
 - its task's container runs, and is overdue to listen or to pass its health check;
 - its task has long waited for an image while no task of the service runs, or is slow to start for another reason;
@@ -26,6 +27,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
@@ -191,7 +193,8 @@ def _trouble(
         return SlotTrouble(Symptom.PAUSED, task, status.timestamp)
     if TaskCause.HELD in status.causes and not _has_outdated_volume(view, task):
         return None  # an operation on its volume shows its own progress
-    if status.state is TaskState.PENDING and status.err and not task.waiting_for:
+    is_refused = status.state is TaskState.PENDING and status.err and not task.waiting_for
+    if is_refused or FormerWriters(view).silent_writer(task) is not None:
         is_late = now - task.created_at > PLACEMENT_GRACE
         return SlotTrouble(Symptom.UNPLACED, task, task.created_at) if is_late else None
     failures = _consecutive_failures(view, service, task)

@@ -12,7 +12,8 @@ itself, and so is a task whose volume is a cache, has the option ``device``, or 
 volume of a name that its stack's services use, but does not start on such a volume while its data is incomplete.
 
 A database also waits until its slot's former task has stopped on the node, and until the database of a removed
-service has stopped on its volume or path.
+service has stopped on its volume or path. If other hosts may reach its data, it waits for the former writers on
+all nodes (``shared_databases.py``).
 
 The gate is a second opinion, so it shares the scheduler's predicates in ``locations.py``, but not its search.
 """
@@ -29,6 +30,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import namesakes_in, volumes_named
 from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.locations import is_in_use, is_per_node
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
@@ -43,6 +45,7 @@ class StartGate:
 
     def __init__(self, view: View) -> None:
         self._view = view
+        self._writers = FormerWriters(view)
         #: How many more slots may get a new volume despite rule 3, by the service's ID and the volume's name.
         self._spare_slots: dict[tuple[str, str], float] = {}
 
@@ -59,11 +62,16 @@ class StartGate:
             return reason
         if task.spec.container_spec.mounts and (reason := _former_database(view, task, node_id)):
             return reason
+        for writer in self._writers.awaited_by(task):
+            # A held task may be prepared while its own slot stops, as the orchestrator looks again later.
+            is_of_slot = (writer.service_id, writer.slot_key) == (task.service_id, task.slot_key)
+            if self._writers.is_silent(writer) or not (is_of_slot and task.desired_state is TaskState.READY):
+                return self._writers.wait_reason(writer)
         service = view.services.get(task.service_id)
         if service is None:
             return ""
-        if writer := _former_writer(view, service, task, node_id):
-            return f"the database of task {writer.id} has yet to stop on {view.nodes.ref_of(node_id)}"
+        if former := _former_writer(view, service, task, node_id):
+            return self._writers.wait_reason(former)
         if not task.slot or not follows(service.spec.pyswarm):
             return ""
         for spec in specs:

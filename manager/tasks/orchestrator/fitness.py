@@ -7,6 +7,7 @@ from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, Service, Task, TaskState
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import keeps_data
+from pyswarm.manager.resources.volume_records.shared_databases import outlasts_silence
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first
 from pyswarm.manager.tasks.scheduler import constraints
@@ -122,13 +123,13 @@ class Fitness:
         """Returns whether a running task on a node that is down should not be told to stop until its replacement
         has got another node.
 
-        That is so if the task may still be running, perhaps fits on no other node, and has no other reason to
-        leave, such as a drain, a constraint or a lack of resources. If only the node's Docker Engine is lost, the
-        task can still be running only with live-restore.
+        That is so if the task may still be running, perhaps cannot be replaced on another node, and has no other
+        reason to leave, such as a drain, a constraint or a lack of resources. If only the node's Docker Engine is
+        lost, the task can still be running only with live-restore.
         """
         node = self._nodes.get(task.node_id)
         return (
-            (self._may_fit_one_node or bool(added_volumes(task.spec)))
+            (self._may_fit_one_node or bool(added_volumes(task.spec)) or outlasts_silence(task, self._service))
             and node is not None
             and node.status.state is NodeState.DOWN
             and (node.status.is_away or node.runs_on)

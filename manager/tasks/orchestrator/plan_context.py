@@ -21,6 +21,7 @@ from pyswarm.manager.consensus.state.taskhistory import (
 )
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import finds_data
+from pyswarm.manager.resources.volume_records.shared_databases import outlasts_silence
 from pyswarm.manager.tasks.orchestrator.capacity import ServiceCapacity
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -110,8 +111,8 @@ class PlanContext:
 
         That is so if the task has ended or was never placed, or its node was removed. It is also so if the node is
         down or the task is long past its stop grace period, unless the next task uses the same data. A database
-        that hangs is always waited for. Host ports are not considered here, because the scheduler makes the next
-        task wait for them.
+        that hangs is always waited for, and so is a database on a node that is down if other hosts may reach its
+        data. Host ports are not considered here, because the scheduler makes the next task wait for them.
         """
         if task.status.state.ended or not task.is_placed:
             return True
@@ -121,7 +122,7 @@ class PlanContext:
         if finds_data(self.service.spec, task):
             return False
         if node.status.state is NodeState.DOWN:
-            return True
+            return not outlasts_silence(task, self.service)
         return not runs_database(self.service.spec, task) and self._hangs(task, node)
 
     def _hangs(self, task: Task, node: Node) -> bool:

@@ -9,7 +9,7 @@
 - A task on a node that is down may still run, so it stays in the store and keeps its address reserved.
 - The task is marked as orphaned when its node is removed, or has been down for a day.
 - Three kinds of task are not orphaned after that day: a container that a user attached to a network, a task that
-  keeps running while only its Docker Engine is unreachable, and a task whose data the slot's next task waits for.
+  keeps running while only its Docker Engine is unreachable, and a task whose data another task may wait for.
   The first two kinds are spared only until they are told to stop.
 """
 
@@ -20,6 +20,7 @@ from pyswarm.common.types import SECOND_NS, Node, NodeState, RestartPolicy, Serv
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
 from pyswarm.manager.resources.volume_records.lasting_data import writes_lasting_data
 from pyswarm.manager.resources.volume_records.mounts import finds_data
+from pyswarm.manager.resources.volume_records.shared_databases import outlasts_silence
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
@@ -85,7 +86,7 @@ def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node
     A task that has not ended is orphaned if its node was removed or has been down for a day, because the node will
     not report the task's end. The day does not count for a standalone container's network attachment, for a task
     that keeps running by live-restore while only its engine is down, or for a task whose data its replacement
-    would use. The first two exceptions end when the task is told to stop.
+    would use, also on a file server. The first two exceptions end when the task is told to stop.
     """
     if not task.is_placed or task.status.state.ended:
         return ""
@@ -98,6 +99,8 @@ def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node
     if task.is_wanted and (not task.service_id or node.runs_on):
         return ""
     if service is not None and finds_data(service.spec, task):
+        return ""
+    if outlasts_silence(task, service):
         return ""
     return "the task's node was down for 24 hours"
 

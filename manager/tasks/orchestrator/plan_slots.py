@@ -10,7 +10,8 @@ A *held* task has the desired state READY: its node prepares it, but does not st
 - An up-to-date task that may still run on a node that is down, and perhaps fits nowhere else, is stopped only once
   its replacement is placed, unless it has another reason to leave.
 - A new task is held until the slot's former task has ended. It does not wait for a node that is down or for a task
-  that hangs, unless it uses the same data. It always waits for a database that hangs.
+  that hangs, unless it uses the same data. It always waits for a database that hangs, and for a database on a
+  file server (``volume_records/shared_databases.py``).
 - In a start-first update or drain, the old task usually stops once the new task runs. In a stop-first update, the
   old task usually stops once the new task, its *successor*, is prepared.
 - While an update is paused, a new task that does not run yet gives way to the replacement of the old task, which

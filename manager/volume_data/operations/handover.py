@@ -8,6 +8,7 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.taskhistory import given_up
+from pyswarm.manager.resources.volume_records.former_writers import needs_node_failover
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
@@ -30,10 +31,10 @@ def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replic
     for service_id, slot in slots:
         replace_tasks(tx, service_id, slot, volume.node_id, _REASON)
     # The former node may have died a moment ago, so nothing waits for its tasks. It disconnects them once it hears
-    # of the failover.
+    # of the failover. A database that also writes to a file server is still waited for.
     of_group = (task for slot in slots for task in tx.view.tasks.by_slot(*slot) if task.node_id == volume.node_id)
     for task in {task.id: task for task in (*of_group, *tasks_using(tx.view, volume))}.values():
-        if task.is_placed and not task.status.state.ended:
+        if task.is_placed and not task.status.state.ended and not needs_node_failover(tx.view, task):
             tx.update(given_up(task, tx.now, f"volume {volume.spec.name} has failed over to another node"))
     start_in_order(tx, services)
     return move_record(tx, volume, replace(relocated(volume, node_id), has_data=True, replication=replication))

@@ -9,6 +9,7 @@ The rules:
   have a standby. Services that stay on the host only for their ports come last.
 - A service whose volumes have to move with it continues by itself only if they all fail over automatically, to
   synchronous standbys that have every write. Otherwise it needs ``node failover``.
+- A known database whose data may be on a file server needs ``node failover`` too, as it must not run twice.
 - A service cannot continue if a volume that is not a cache has no usable copy, or, for example, if no other host
   has room and the image, paths and devices that the service needs. But a service without such volumes that also
   runs on other hosts goes on with fewer tasks.
@@ -35,6 +36,7 @@ from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossObstacle
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
+from pyswarm.manager.resources.volume_records.former_writers import FormerWriters, needs_node_failover
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, unrecorded_binds
 from pyswarm.manager.resources.volume_records.paths import inclusion
@@ -127,6 +129,8 @@ class LossPlanner:
             path_infos=facts.path_infos,
         )
         self._lost_id = ""
+        #: The replicas that start only once the user has confirmed that a database on the lost host has ended.
+        self._awaiting_writer: set[Slot] = set()
         self._holders = holders(self._nodes.values())
         self._has_store = bool(stores_of(view).stores)
         #: The names of the services that depend on a service, by its stack and name. Only dependents in the same
@@ -146,6 +150,7 @@ class LossPlanner:
         """
         self._lost_id, node = node_id, self._nodes.get(node_id)
         quorum = self._quorum_obstacle()
+        self._awaiting_writer = self._slots_awaiting_writer()
         with self._planner.without(node_id):
             groups = list(filter(self._must_move, self._planner.groups_on(node_id)))
             labelled = labelled_groups(self._view, self._planner.groups, node_id)
@@ -182,6 +187,19 @@ class LossPlanner:
             groups=tuple(planned),
             domains=tuple(sorted(name for name, host in self._facts.domain_hosts.items() if host == node_id)),
         )
+
+    def _slots_awaiting_writer(self) -> set[Slot]:
+        """Returns the replicas that wait, or would wait, for a database on the lost host whose data other hosts
+        may reach.
+        """
+        view = self._view
+        tasks = [task for task in view.tasks.by_node(self._lost_id) if task.slot and task.is_wanted]
+        tasks = [task for task in tasks if needs_node_failover(view, task)]
+        tasks += [waiting for waiting, _ in FormerWriters(view).waiting_for_node(self._lost_id)]
+        return {Slot(task.service_id, task.slot) for task in tasks if task.service_id in view.services}
+
+    def _awaits_writer(self, service_id: str) -> bool:
+        return any(slot.service_id == service_id for slot in self._awaiting_writer)
 
     def _plan_port_host(self, group: Group, others: Sequence[Group], plans: Sequence[GroupPlan]) -> GroupPlan:
         """Returns the plan for a group of service replicas that has no volumes, and that stays on the lost host
@@ -283,7 +301,7 @@ class LossPlanner:
         }
         placements: dict[str, list[TaskPlacement]] = {}
         waiting: list[Task] = []
-        for service_id, slot in sorted(slots - with_data):
+        for service_id, slot in sorted((slots | self._awaiting_writer) - with_data):
             service = self._view.services.find(service_id)
             wanted = self._wanted_tasks(service_id, slot)
             if service.spec.mode.is_global:
@@ -321,23 +339,26 @@ class LossPlanner:
         )
         if not hosts and problem is None:
             problem = self._no_other_task_obstacle(service)
+        needs_failover = self._awaits_writer(service.id) and (bool(node_ids) or service.spec.mode.is_global)
+        outcome = LossOutcome.FAILOVER if needs_failover else LossOutcome.CONTINUES
         return ServicePlan(
             service_id=service.id,
             name=service.spec.name,
-            outcome=LossOutcome.CONTINUES if hosts else LossOutcome.BLOCKED,
+            outcome=outcome if hosts else LossOutcome.BLOCKED,
             hostnames=tuple(sorted({self._view.nodes.display_name(node_id) for node_id in hosts})),
             problem=problem,
         )
 
     def _other_accepting_nodes(self, service: Service) -> list[str]:
         """Returns the IDs of the remaining nodes that have accepted a task of the service. The task need not run,
-        as it may fail there for as long as its database is down.
+        as it may fail there for as long as its database is down, or wait for a database on the lost host.
         """
         tasks = (task for task in self._view.tasks.by_service(service.id) if task.is_wanted)
+        is_waiting = self._awaits_writer(service.id)
         return [
             task.node_id
             for task in tasks
-            if self._remains(task.node_id) and (task.is_placed or not task.status.err)
+            if self._remains(task.node_id) and (task.is_placed or not task.status.err or is_waiting)
         ]
 
     def _no_other_task_obstacle(self, service: Service) -> LossObstacle:
@@ -450,7 +471,8 @@ class LossPlanner:
         for service_id, own in parts.items():
             service = self._view.services.find(service_id)
             problem = next((plan.problem for _, plan in own if plan.problem is not None), None)
-            outcome = LossOutcome.CONTINUES if all(plan.is_automatic for _, plan in own) else LossOutcome.FAILOVER
+            is_automatic = all(plan.is_automatic for _, plan in own) and not self._awaits_writer(service_id)
+            outcome = LossOutcome.CONTINUES if is_automatic else LossOutcome.FAILOVER
             yield ServicePlan(
                 service_id=service_id,
                 name=service.spec.name,
@@ -473,7 +495,11 @@ class LossPlanner:
             return
         if self._loses_image(service) and not service.spec.mode.is_global:
             yield "its image has to come from a backup store"
-        if plan.outcome is LossOutcome.CONTINUES and not service.spec.mode.is_global and not plan.volumes:
+        awaits_writer = plan.outcome is LossOutcome.FAILOVER and self._awaits_writer(service.id)
+        if awaits_writer:
+            yield "its database may be on a file server, and must not get a second writer"
+        is_rescheduled = plan.outcome is LossOutcome.CONTINUES or awaits_writer
+        if is_rescheduled and not service.spec.mode.is_global and not plan.volumes:
             if names := [volume.name for volume in named_volumes(next_task(service, 1))]:
                 yield f"the data of {', '.join(names)} stays behind"
             if service.spec.mode.is_job:
@@ -488,7 +514,8 @@ class LossPlanner:
         if not service.spec.mode.is_global:
             writable = (mount.source for mount in unrecorded_binds(service) if not mount.read_only)
             if written := list(filter(may_hold_data, writable)):
-                yield f"the files in {', '.join(written)} stay behind"
+                unless = ", unless they are on a file server" if awaits_writer else ""
+                yield f"the files in {', '.join(written)} stay behind{unless}"
             yield from _port_notes(service, self._view.nodes.display_name(self._lost_id))
 
 

@@ -118,6 +118,8 @@ def _service_text(view: View, plan: HostLossPlan, service: ServicePlan) -> str:
     groups = [group for group in plan.groups if service.service_id in group.service_ids]
     if service.outcome is LossOutcome.FAILOVER and not service.volumes:
         text = f"{'is stopped, and next starts' if service.is_idle else 'continues'} on {hosts} after a failover"
+        if problem is not None:
+            text += f", with fewer tasks: {_explained(problem)}"
     elif service.outcome is LossOutcome.FAILOVER:
         text = f"{'is stopped; its data moves to' if service.is_idle else 'continues on'} {hosts}"
         volumes = [volume for group in groups for volume in group.volumes]
@@ -374,7 +376,8 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     ref = view.nodes.ref_of(plan.node_id)
     caveats = "; ".join(_caveats(plan))
     aside = f". Note that {caveats}" if caveats else ""
-    if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
+    movable = [group for group in plan.groups if group.problem is None and not group.is_automatic]
+    if movable or any(service.outcome is LossOutcome.FAILOVER for service in plan.services):
         commands = (command_line("pyswarm node failover", ref),)
         return Advice(_failover_phrase(view, plan, movable) + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
@@ -424,7 +427,7 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
     if not plan.is_down or own is None or own.outcome is LossOutcome.CONTINUES:
         return ""
     start = f"{plan.hostname} is down: bring it back."
-    if own.problem is not None:
+    if own.outcome is LossOutcome.BLOCKED and own.problem is not None:
         return f"{start} Without it, the service cannot continue: {_explained(own.problem)}"
     advice = advice_for(view, plan)
     return f"{start} {advice.sentence}" if advice is not None else ""

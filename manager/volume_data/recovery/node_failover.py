@@ -30,8 +30,9 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.taskhistory import given_up
 from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
-from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.mounts import finds_data, named_volumes, volume_id
 from pyswarm.manager.tasks.orchestrator.features.recovery_order import start_in_order
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import restore
@@ -116,7 +117,8 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
                 start_in_order(tx, group.service_ids)
     stateless_ids = []
     for service in plan.services:
-        if service.problem is None and (service.outcome is LossOutcome.CONTINUES or not service.volumes):
+        is_complete = service.outcome is LossOutcome.CONTINUES and service.problem is None
+        if is_complete or (service.outcome is LossOutcome.FAILOVER and not service.volumes):
             stateless_ids.append(service.service_id)
     errors = [f"{', '.join(service.name for service in plan.blocked)} cannot continue"] if plan.blocked else []
     errors += [
@@ -196,7 +198,8 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
 def _lost_tasks(view: View, state: _State) -> list[Task]:
     """Returns the lost node's unfinished tasks that the failover marks as orphaned, so that nothing waits for
     them, such as the next run of a job. These are the tasks without named volumes of the replicated services that
-    continue without the node's data. Returns none if the node is back.
+    continue without the node's data, and the databases on a file server for which a continuing service waits.
+    Returns none if the node is back.
 
     The failover ends tasks with volumes only when their volumes are handed over. If the node returned before that,
     their successors would start beside them.
@@ -208,7 +211,19 @@ def _lost_tasks(view: View, state: _State) -> list[Task]:
         is_stateless_replica = task.service_id in state.stateless_ids and task.slot
         if is_stateless_replica and task.is_placed and not task.status.state.ended and not named_volumes(task):
             lost.append(task)
+    continuing_ids = set(state.stateless_ids).union(*(group.plan.service_ids for group in state.groups))
+    for waiting, writer in FormerWriters(view).waiting_for_node(state.node_id):
+        if waiting.service_id in continuing_ids and writer not in lost and not _awaits_handover(view, writer):
+            lost.append(writer)
     return lost
+
+
+def _awaits_handover(view: View, task: Task) -> bool:
+    """Returns whether the task's replacement needs a volume that is still recorded on the task's node."""
+    service = view.services.get(task.service_id)
+    if service is None or not task.slot or not finds_data(service.spec, task):
+        return False
+    return any(volume_id(task.node_id, spec.name) in view.volumes for spec in named_volumes(task))
 
 
 def _give_up_tasks(tx: Transaction, op: Operation, state: _State) -> Operation:

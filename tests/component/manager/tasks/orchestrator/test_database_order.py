@@ -157,3 +157,26 @@ async def test_a_database_waits_for_that_of_a_removed_service_on_its_path(swarm:
     assert user.states("db") == ["pending"]
     await swarm.clock.advance(20)
     assert user.states("db") == ["running"]
+
+
+async def test_a_database_waits_for_that_of_a_removed_service_on_another_node(swarm: Swarm, user: User) -> None:
+    mount = DATABASES["file server"]["mount"]
+    await create(swarm, user, spec_of("db:1", mount, placement=Placement(constraints=("node.hostname==h1",))))
+    swarm.agents.stop_s = 8.0
+    await swarm.store.update(lambda tx: tx.delete(user.service("db")))
+    await user.actions.create(spec_of("db:1", mount, placement=Placement(constraints=("node.hostname==h2",))))
+    await swarm.clock.advance(4)
+    assert user.states("db") == ["pending"]
+    await swarm.clock.advance(20)
+    assert user.states("db") == ["running"]
+
+
+async def test_a_prepared_successor_waits_for_a_database_whose_node_falls_silent(swarm: Swarm, user: User) -> None:
+    mount = DATABASES["file server"]["mount"]
+    await create(swarm, user, spec_of("db:1", mount, placement=Placement(constraints=("node.hostname==h1",))))
+    (old,) = user.wanted("db")
+    swarm.agents.hung.add(old.id)
+    await update(swarm, user, spec_of("db:2", mount, placement=Placement(constraints=("node.hostname==h2",))))
+    await swarm.agents.lose(old.node_id)
+    await swarm.clock.advance(120)
+    assert user.states("db") == ["ready"]

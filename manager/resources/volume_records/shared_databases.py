@@ -1,0 +1,105 @@
+"""Keeps a second writer away from a known database whose data other hosts may reach. Pure.
+
+1. A database's data is *shared* if it is in a volume on a file server or with a plugin's driver, or at a host path
+   that is not known to be on the host's own disk. A label for caches exempts a path about which nothing is known.
+2. A task with such data is a *writer* from when it may have started until it has ended. Only its node knows that,
+   so a writer on a node that is down stays a writer until the user fails that node over or removes it.
+3. A task waits for a writer that is stopping or whose node is down, if the writer has filled the same replica,
+   also in a removed service of the same name, or if the two tasks run a database server on the same data.
+4. ``AUTO_FAILOVER_LABEL`` on the writer's service ends the wait for a node that is down.
+
+Replicas that the user runs side by side on the same data are not kept apart.
+"""
+
+from collections.abc import Iterator
+from itertools import product
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.databases import shared_database
+from pyswarm.common.docker.image_volumes import is_cache
+from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, source_of
+from pyswarm.common.docker.templates import has_template
+from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
+from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.types import Mount, Service, ServiceSpec, Task, TaskSpec
+from pyswarm.manager.consensus.state.taskhistory import may_have_run
+from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases
+from pyswarm.manager.resources.volume_records.mounts import innermost
+
+
+def outlasts_silence(task: Task, service: Service | None) -> bool:
+    """Returns whether the task is a writer that other tasks wait for even while its node is down. ``service`` is
+    the task's service, or None if that was removed.
+    """
+    if not is_writer(task):
+        return False
+    labels = labels_of(service.spec) if service else {**task.spec.container_spec.labels, **task.service_labels}
+    return labels.get(AUTO_FAILOVER_LABEL) != "true"
+
+
+def is_writer(task: Task) -> bool:
+    """Returns whether the task may be writing to a known database's data that other hosts may reach."""
+    return not task.status.state.ended and any(shared_mounts(task)) and may_have_run(task)
+
+
+def shared_mounts(task: Task) -> Iterator[Mount]:
+    """Yields the mounts in which the task has a known database's data that other hosts may reach."""
+    for mount, _ in lasting_databases(task.spec.container_spec):
+        if _is_on_file_server(task, mount) or _is_on_unknown_disk(task, mount):
+            yield mount
+
+
+def _is_on_file_server(task: Task, mount: Mount) -> bool:
+    """Returns whether the mount's options or the task's Compose project say that its data is on no host's disk."""
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    use = decode_paths(task.service_labels.get(PATHS_LABEL, "")).get(source_of(mount))
+    return is_off_host_disk(driver) or (use is not None and bool(use.share))
+
+
+def _is_on_unknown_disk(task: Task, mount: Mount) -> bool:
+    """Returns whether the mount is a host path that is neither recorded, nor listed by a Compose project, nor
+    declared a cache.
+    """
+    path = source_of(mount)
+    if not path or innermost(task.paths, path) or is_cache(task.service_labels, task.spec.container_spec):
+        return False
+    return path not in decode_paths(task.service_labels.get(PATHS_LABEL, ""))
+
+
+def have_same_data(task: Task, writer: Task) -> bool:
+    """Returns whether the writer has filled the task's replica in a service of the same name, or runs a database
+    server on the task's data.
+    """
+    if (task.service_name, task.slot_key) == (writer.service_name, writer.slot_key):
+        return True
+    pairs = product(_comparable_specs(task), _comparable_specs(writer))
+    return any(shared_database(ours, theirs) for ours, theirs in pairs)
+
+
+def _comparable_specs(task: Task) -> Iterator[ServiceSpec]:
+    """Yields a spec with a single mount for each name by which other tasks may mount the task's shared data: the
+    name of the volume, the host path, or the path on the file server.
+
+    A name with a template is left out, as it differs between tasks. So is a path of a service with one task on
+    each host, which is most likely on each host's own disk.
+    """
+    container = task.spec.container_spec
+    if any(variable.startswith("PGDATA=") and has_template(variable) for variable in container.env):
+        return
+    is_one_per_host = not task.slot or task.spec.placement.max_replicas == 1
+    for mount in shared_mounts(task):
+        if is_one_per_host and not _is_on_file_server(task, mount):
+            continue
+        for source in (mount.source, _device_of(mount)):
+            if source and not has_template(source):
+                alone = replace(container, mounts=(replace(mount, source=source),))
+                yield ServiceSpec(name=task.service_name, task_template=TaskSpec(container_spec=alone))
+
+
+def _device_of(mount: Mount) -> str:
+    """Returns a volume's option ``device``, after the file server's address if that is given apart, or ""."""
+    options = local_options(mount)
+    addresses = [option for option in options.get("o", "").split(",") if option.startswith("addr=")]
+    return "".join([*addresses, options["device"]]) if options.get("device") else ""
