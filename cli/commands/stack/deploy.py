@@ -52,6 +52,7 @@ def deploy(
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.convert.contents import read_contents
     from pyswarm.cli.composefile.convert.host import check_policy, needs
+    from pyswarm.cli.composefile.stack.port_addresses import require_no_open_port
     from pyswarm.cli.deploy.current.snapshot import take_snapshot
     from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.planning.databases import require_no_orphan_in_stack
@@ -63,6 +64,7 @@ def deploy(
     auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}
     outlast_elections(client)
     deployment = StackDeployer(client, stack)
+    require_no_open_port(stack, loaded.config, loaded.files, deployment.services)
     if (needed := needs(loaded.config)) and (allowed := allowed_by_policy(client)) is not None:
         check_policy(needed, loaded.files, allowed)
     names = {spec["Name"] for spec in wanted.services}

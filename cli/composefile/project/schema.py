@@ -57,11 +57,6 @@ def _pull_policy(given: str) -> str:
     return policy
 
 
-def _address(text: str) -> str:
-    ports.check_address(text)
-    return text
-
-
 def _without_if_true(key: str, shape: Shape) -> Shape:
     """Returns a validator that reads a mapping with ``shape``, and then drops ``key`` if its value is true.
     Compose prints such a key only when it is false.
@@ -210,7 +205,7 @@ _ATTACHMENT = Struct(
 
 _PORT = Struct(
     {
-        "name": STRING, "mode": STRING, "host_ip": Scalar("string", convert=_address),
+        "name": STRING, "mode": STRING, "host_ip": Scalar("string", convert=ports.check_address),
         "target": ConvertedShape(INTEGER, ports.check_target), "published": TEXT, "protocol": STRING,
         "app_protocol": STRING,
     },

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from pyswarm.cli.composefile.syntax import ports, words
+from pyswarm.cli.composefile.syntax import words
 from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.composefile.syntax.matching import matching
@@ -83,12 +83,9 @@ def _listed(names: list[str]) -> str:
 
 
 def in_file(file: Value, environment: Mapping[str, str]) -> Iterator[str]:
-    """Yields the warnings about values of a stack file that Compose would read differently: addresses of ports,
-    YAML tags, commands and empty variables. The file must have passed the schema.
+    """Yields the warnings about values of a stack file that Compose would read differently: YAML tags,
+    commands and empty variables. The file must have passed the schema.
     """
-    for _, port in matching(file, "services.*.ports.*"):
-        if isinstance(port.data, str) and ports.taken_apart(port.data).ip:
-            yield f"ignoring IP-address ({port.data}) service will listen on '0.0.0.0'\n"
     for path, value, text in (*_tags(file, ""), *_commands(file), *_empty_variables(file, environment)):
         yield f"{value.file}:{value.line}: {path}: {text}"
 

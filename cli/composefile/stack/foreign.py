@@ -70,7 +70,6 @@ _KEYS: dict[str, dict[str, str]] = {
     "services.*.volumes.*.volume": {"labels": "give the volume its labels at the top level, in volumes"},
     "services.*.ports.*": {
         "app_protocol": _LEAVE_OUT,
-        "host_ip": "every node publishes a port",
         "name": _LEAVE_OUT,
     },
     "services.*.networks.*": {

@@ -174,6 +174,7 @@ _PORT = Either(
         Fields(
             {
                 "mode": Field(one_of("ingress", "host"), since=2),
+                "host_ip": Field(Scalar("string", convert=ports.check_address), since=2),
                 "target": Field(Scalar("integer", convert=ports.check_target), since=2),
                 "published": Field(Scalar("integer", convert=ports.check_port), since=2),
                 "protocol": Field(one_of("tcp", "udp", "sctp"), since=2),

@@ -75,10 +75,13 @@ def _lists(key: str, base: list[Any], over: list[Any]) -> list[Any]:
 
     Four lists differ: a later item replaces an earlier item with the same published port and protocol (``ports``),
     source (``secrets``, ``configs``) or target (``volumes``), and the result is sorted by that value. Ports
-    without a published number are compared by their target and protocol.
+    without a published number are compared by their target and protocol. The entries that one file has for a port
+    on several addresses stay together.
     """
     key_of = _KEYED.get(key)
     if key_of is None:
         return [*base, *over]
-    found = {key_of(item): item for item in [*base, *over]}
+    replaced = set(map(key_of, over))
+    kept = [item for item in base if key_of(item) not in replaced]
+    found = {(key_of(item), item.get("host_ip", "")): item for item in [*kept, *over]}
     return [found[identity] for identity in sorted(found)]

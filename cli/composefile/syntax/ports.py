@@ -12,7 +12,7 @@ MAX_PORT = 65535
 
 class ShortPort(NamedTuple):
     """The parts of a port's short form, ``[IP:][PUBLISHED:]TARGET[/PROTOCOL]``, as text. ``ip`` is an address of
-    the host, which stack files ignore.
+    the host.
     """
 
     ip: str
@@ -35,10 +35,11 @@ def taken_apart(text: str) -> ShortPort:
     return ShortPort(ip.strip("[]"), published, target, protocol.lower() or "tcp")
 
 
-def check_address(ip: str) -> None:
-    """Raises ValueError for text that is neither empty nor an IP address."""
+def check_address(ip: str) -> str:
+    """Returns the address of a port. Raises ValueError for text that is neither empty nor an IP address."""
     if ip:
         ipaddress.ip_address(ip)
+    return ip
 
 
 def check_port(port: int) -> int:
@@ -92,18 +93,18 @@ def from_short(given: str | int | float) -> list[dict[str, Any]]:
     short = taken_apart(given if isinstance(given, str) else f"{given:g}")
     targets, published = _ranges(short)
     if not published:
-        return [_long(target, 0, short.protocol) for target in targets]
+        return [_long(target, 0, short) for target in targets]
     if len(targets) == 1:
         # Several published ports may lead to the same port of the container.
-        return [_long(targets[0], port, short.protocol) for port in published]
-    return [_long(*pair, short.protocol) for pair in zip(targets, published, strict=True)]
+        return [_long(targets[0], port, short) for port in published]
+    return [_long(*pair, short) for pair in zip(targets, published, strict=True)]
 
 
 def from_compose_short(text: str) -> list[dict[str, Any]]:
     """Converts a port's short form in a Compose file to long forms, one for each port of the container.
 
-    Unlike in a stack file, the address is kept, and a published range with a single target means any one port of
-    that range. Raises ValueError.
+    Unlike in a stack file, a published range with a single target means any one port of that range. Raises
+    ValueError.
     """
     short = taken_apart(text.removesuffix("/"))
     targets, published = _ranges(short)
@@ -119,8 +120,10 @@ def from_compose_short(text: str) -> list[dict[str, Any]]:
     return sorted(found, key=lambda port: str(port["target"]))
 
 
-def _long(target: int, published: int, protocol: str) -> dict[str, Any]:
+def _long(target: int, published: int, short: ShortPort) -> dict[str, Any]:
     port: dict[str, Any] = {"mode": "ingress", "target": target}
+    if short.ip:
+        port["host_ip"] = short.ip
     if published:
         port["published"] = published
-    return {**port, "protocol": protocol}
+    return {**port, "protocol": short.protocol}

@@ -273,8 +273,8 @@ class Takeover:
                 "Services that mount /var/run/docker.sock, such as Portainer and Traefik, reach the swarm.",
                 f"Other containers need -v {directory}:{directory} -e DOCKER_HOST=unix://{DEFAULT_SOCKET}.",
                 plan.firewall_ports(inventory, encrypted=is_encrypted(self.first.client.get("/swarm"))),
-                "'pyswarm stack deploy' takes your stack files as they are. 'pyswarm compose up --take-over'",
-                "makes a stack a project, which has a history and rollbacks.",
+                "'pyswarm stack deploy' takes your stack files, but refuses an address on an open port.",
+                "'pyswarm compose up --take-over' makes a stack a project, which has a history and rollbacks.",
                 f"Until {inventory.undo_until}, 'pyswarm swarm move-in undo' returns to Docker Swarm.",
                 "'pyswarm swarm move-in finish' deletes that way back.",
             ]

@@ -7,7 +7,7 @@ from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, Survey, is_job
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.cli.provision.takeover.rules import allowed_nodes, parsed
 from pyswarm.common.docker.engine_socket import KEEP_LABEL, leads_to_swarm
-from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
+from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.network.interfaces import mentions_eth0
 from pyswarm.common.text import abridged
 from pyswarm.common.types import ENGINE_NETWORKS
@@ -65,6 +65,12 @@ def differences(survey: Survey, inventory: Inventory) -> Iterator[str]:
         )
     for service in filter(_relies_on_eth0, services):
         yield f"{service.name} names eth0, which will carry only the traffic to and from the outside."
+    if publishing := [service.name for service in services if _publishes_in_stack(service)]:
+        yield (
+            "Docker Swarm ignores the address in a stack file's port such as 127.0.0.1:5432:5432, and 'pyswarm "
+            "stack deploy' honours it. It refuses such a file until you drop the address or close the port. These "
+            f"services of stacks keep their ports open to everybody: {abridged(publishing)}."
+        )
     moved = {spec["Name"]: spec for spec in inventory.networks}
     for network in survey.networks:
         name = network["Name"]
@@ -98,6 +104,11 @@ def firewall_ports(inventory: Inventory, *, encrypted: bool) -> str:
 def _gets_tied(service: MovedService, inventory: Inventory) -> bool:
     has_home = service.count is not None and bool(service.replicas) and has_data(service)
     return has_home and len(allowed_nodes(service, inventory.members)) > 1
+
+
+def _publishes_in_stack(service: MovedService) -> bool:
+    spec = service.spec
+    return STACK_LABEL in (spec.get("Labels") or {}) and bool((spec.get("EndpointSpec") or {}).get("Ports"))
 
 
 def _gets_swarm_socket(service: MovedService) -> bool:

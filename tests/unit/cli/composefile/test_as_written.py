@@ -7,6 +7,7 @@ import pytest
 
 from pyswarm.cli.composefile.convert.stack import convert
 from pyswarm.cli.composefile.stack import support
+from pyswarm.cli.composefile.stack.dump import dump
 from pyswarm.cli.composefile.stack.load import load
 from pyswarm.cli.composefile.syntax.document import documents
 from pyswarm.cli.composefile.syntax.shapes import plain
@@ -102,12 +103,16 @@ def test_mount_options_are_converted_or_ignored_with_a_warning() -> None:
     assert mount["VolumeOptions"]["Subpath"] == "s"
 
 
-def test_host_addresses_and_ipv4_addresses_are_ignored_with_a_warning() -> None:
-    (port,) = service("ports: ['127.0.0.1:8080:80']")["EndpointSpec"]["Ports"]
-    assert port["PublishedPort"] == 8080
-    assert warnings("ports: ['127.0.0.1:8080:80', '81:81']") == [
-        "ignoring IP-address (127.0.0.1:8080:80) service will listen on '0.0.0.0'\n"
-    ]
+def test_the_addresses_of_ports_outlast_merging_and_stack_config() -> None:
+    text = "services: {{web: {{image: x, ports: {}}}}}"
+    Path("a.yml").write_text(text.format(["192.0.2.1:81:80", "[2001:db8::1]:81:80", "82:80"]))
+    Path("b.yml").write_text(text.format(["127.0.0.1:82:80"]))
+    Path("merged.yml").write_text(dump(load(("a.yml", "b.yml"), {}).config))
+    ports = load(("merged.yml",), {}).config["services"]["web"]["ports"]
+    assert [port["host_ip"] for port in ports] == ["192.0.2.1", "2001:db8::1", "127.0.0.1"]
+
+
+def test_ipv4_addresses_are_ignored_with_a_warning() -> None:
     assert warnings("networks: {n: {ipv4_address: 10.0.0.4}}") == ["Ignoring unsupported options: ipv4_address\n"]
 
 

@@ -96,6 +96,16 @@ def notes_of(survey: Survey) -> str:
     return "\n".join(plan.differences(survey, make_inventory(survey, encrypted=True)))
 
 
+def test_the_plan_says_that_the_addresses_of_a_stacks_ports_will_count() -> None:
+    db = service("db")
+    db["Spec"] |= {
+        "Labels": {"com.docker.stack.namespace": "shop"},
+        "EndpointSpec": {"Ports": [{"TargetPort": 80}]},
+    }
+    assert "drop the address or close the port" in notes_of(surveyed(services=[db], tasks=[]))
+    assert "127.0.0.1" not in notes_of(surveyed())
+
+
 def test_a_service_without_a_task_needs_files_in_its_path_on_one_host_only() -> None:
     idle = surveyed(services=[mounting({"Type": "bind", "Source": "/srv/pg"}, 0)], tasks=[])
     assert "wait for it" not in notes_of(idle)
