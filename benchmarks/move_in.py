@@ -129,7 +129,10 @@ def measure(cluster: Cluster, number: int, directory: Path) -> tuple[float, floa
 
 def main() -> None:
     """Measures on a lab of its own, with one manager and two workers."""
-    with tempfile.TemporaryDirectory() as name, Cluster.on_a_new_lab("bench", 3, 1) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as name,
+        Cluster.on_a_new_lab("bench", 3, 1, default_backups=False) as cluster,
+    ):
         postgres.import_image(cluster, [SERVER])
         runs = [measure(cluster, number, Path(name)) for number in range(REPEAT)]
     compose_s, move_s = (statistics.median(each) for each in zip(*runs, strict=True))

@@ -88,7 +88,10 @@ def main() -> None:
         )
         for version in versions:
             label = "" if version == THIS_CHECKOUT else f"{version}: "
-            with daemons_of(version), Cluster.on_a_new_lab(LAB, hosts=3, managers=1) as cluster:
+            with (
+                daemons_of(version),
+                Cluster.on_a_new_lab(LAB, hosts=3, managers=1, default_backups=False) as cluster,
+            ):
                 idle_mib = {host: rss_mib(cluster.processes(host)["pyswarmd"]) for host in WORKERS}
                 rig = Rig(
                     cluster, args.size_mib * MIB, args.repeat, args.volumes, tuple(args.kinds), libraries, idle_mib

@@ -5,10 +5,12 @@ from collections.abc import Iterator
 
 import pytest
 from support.bystanders import bystanders
-from support.cluster import Cluster
+from support.cluster import NO_DEFAULT_BACKUPS, Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab, available_engine
 from support.parity_host import ParityHost
+
+from pyswarm.common.values.new_swarm import BACKUP_EVERY_S
 
 
 @pytest.fixture(scope="session")
@@ -34,6 +36,14 @@ def cluster(formed: Cluster) -> Iterator[Cluster]:
     settle(formed)
     for service in formed.get("/services"):
         formed.request("DELETE", f"/services/{service['ID']}")
+
+
+@pytest.fixture(scope="module")
+def without_default_backups(formed: Cluster) -> Iterator[None]:
+    """Turns the shared cluster's default schedule of backups off for the tests of one file."""
+    formed.lab.sh("h1", "pyswarm", "swarm", "update", NO_DEFAULT_BACKUPS)
+    yield
+    formed.lab.sh("h1", "pyswarm", "swarm", "update", f"--volume-backup-every={BACKUP_EVERY_S}s")
 
 
 @pytest.fixture(scope="session")

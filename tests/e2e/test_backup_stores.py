@@ -21,7 +21,7 @@ ON_H1 = ("--constraint", "node.hostname==h1")
 def test_the_list_of_backups_follows_the_stores(tmp_path: Path) -> None:
     require_binary("restic", "rsync")
     conda_forge.program("rclone")  # it cannot be installed from the lab's network, where the server starts
-    with Cluster.on_a_new_lab("sto", hosts=2, managers=1) as cluster:
+    with Cluster.on_a_new_lab("sto", hosts=2, managers=1, default_backups=False) as cluster:
         lab = cluster.lab
         with entered(f"/run/netns/{lab.netns('sw')}"):
             s3 = S3Server(tmp_path / "s3", lab_of(lab.prefix).switch_address)

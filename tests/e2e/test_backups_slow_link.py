@@ -26,7 +26,10 @@ ON_THE_WORKER = ("--constraint", "node.role==worker", "--no-resolve-image")
 def test_a_volume_is_backed_up_and_restored(product: str, tmp_path: Path) -> None:
     require_binary("restic", "rsync")
     conda_forge.program(product)  # it cannot be installed from the lab's network, where the server starts
-    with Cluster.on_a_new_lab("slow", hosts=2, managers=1) as cluster, ExitStack() as servers:
+    with (
+        Cluster.on_a_new_lab("slow", hosts=2, managers=1, default_backups=False) as cluster,
+        ExitStack() as servers,
+    ):
         lab, address = cluster.lab, lab_of(cluster.lab.prefix).switch_address
         with entered(f"/run/netns/{lab.netns('sw')}"):
             server = servers.enter_context(getattr(s3_products, product)(tmp_path, address))

@@ -9,7 +9,7 @@ import yaml
 from support.cluster import Cluster
 from support.env import wait_until
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("without_default_backups")]
 
 SERVICE = {"image": "busybox:latest", "pull_policy": "never", "volumes": ["data:/data"]}
 #: The first argument names the file to which the program writes.

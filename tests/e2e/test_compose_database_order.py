@@ -45,7 +45,7 @@ for number in itertools.count():
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("order", hosts=1, managers=1) as cluster:
+    with Cluster.on_a_new_lab("order", hosts=1, managers=1, default_backups=False) as cluster:
         postgres.import_image(cluster, ["h1"])
         yield cluster
 

@@ -7,7 +7,7 @@ import pytest
 from support.cluster import Cluster
 from support.mounted_project import files
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("without_default_backups")]
 
 COMPOSE = """
 x-service: &service {image: "busybox:latest", restart: always, init: true}

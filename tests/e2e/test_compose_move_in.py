@@ -17,7 +17,7 @@ from support.volume_commands import pyswarm
 
 from pyswarm.common.docker.secret_archives import MAX_BYTES
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("without_default_backups")]
 
 MOVE_IN = ("up", "--move-in", "--yes", "--no-build", "--pull", "never")
 #: The command ``pyswarm``. Its first argument is a command that runs after the plan was made.

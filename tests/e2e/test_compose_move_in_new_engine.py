@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from support import killed_client
-from support.cluster import Cluster
+from support.cluster import NO_DEFAULT_BACKUPS, Cluster
 from support.compose_server import SERVER, ComposeServer, compose_server, project
 from support.env import require_binary, require_root
 from support.lab import UP_LIMIT_S, Lab
@@ -30,7 +30,7 @@ def swarm() -> Iterator[Cluster]:
         lab.down()
         lab.verb("up", "2", "--engine", "own,28", "--containerd-store", timeout_s=UP_LIMIT_S)
         cluster = Cluster(lab, hosts=2, managers=1)
-        cluster.form()
+        cluster.form(NO_DEFAULT_BACKUPS)
         yield cluster
 
 

@@ -102,7 +102,7 @@ def test_a_file_a_read_only_directory_and_a_conflict(cluster: Cluster, tmp_path:
 
 @pytest.fixture
 def own_cluster() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("stays", hosts=3, managers=1) as cluster:
+    with Cluster.on_a_new_lab("stays", hosts=3, managers=1, default_backups=False) as cluster:
         yield cluster
 
 

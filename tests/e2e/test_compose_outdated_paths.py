@@ -28,7 +28,7 @@ services:
 def cluster() -> Iterator[Cluster]:
     """h1 is the manager, h2 and h3 are workers."""
     require_binary("restic")
-    with Cluster.on_a_new_lab("paths", hosts=3, managers=1) as cluster:
+    with Cluster.on_a_new_lab("paths", hosts=3, managers=1, default_backups=False) as cluster:
         yield cluster
 
 

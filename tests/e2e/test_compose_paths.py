@@ -8,7 +8,7 @@ from support.env import require_binary
 from support.path_project import DIRECTORY, PATHS, PathProject
 from support.volume_commands import pyswarm
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("without_default_backups")]
 
 
 def test_paths_move_with_their_project_and_are_restored_from_a_backup(cluster: Cluster, tmp_path: Path) -> None:

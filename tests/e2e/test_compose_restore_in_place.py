@@ -31,7 +31,7 @@ MOUNT_AGAIN = "[ ! -e /srv/disk.img ] || mountpoint -q /srv/mounted || mount -o 
 @pytest.fixture(scope="module")
 def swarm() -> Iterator[Cluster]:
     require_binary("restic", "rsync", "mkfs.ext4")
-    with Cluster.on_a_new_lab("place", hosts=3, managers=1) as made:
+    with Cluster.on_a_new_lab("place", hosts=3, managers=1, default_backups=False) as made:
         pyswarm(made, "node", "update", "--availability", "pause", "h1")
         postgres.import_image(made, WORKERS)
         yield made

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from support.cluster import Cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("without_default_backups")]
 
 COMPOSE = """
 x-service: &service {image: "busybox:latest", pull_policy: never, restart: always}

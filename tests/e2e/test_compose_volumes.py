@@ -12,7 +12,7 @@ from support.cluster import Cluster
 from support.env import require_binary, wait_until
 from support.volume_commands import IDLE, details, inside, pyswarm, size_mib
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("without_default_backups")]
 
 DOCKERFILE = (
     "FROM busybox\nRUN mkdir /data /unused && echo image | tee /data/seed /unused/seed\nVOLUME /data /unused\n"

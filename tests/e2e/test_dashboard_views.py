@@ -77,7 +77,7 @@ VIEWS = {
 
 @pytest.fixture(scope="module")
 def empty_swarm() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("dash", hosts=3, managers=3) as formed:
+    with Cluster.on_a_new_lab("dash", hosts=3, managers=3, default_backups=False) as formed:
         yield formed
 
 

@@ -25,7 +25,7 @@ def test_volumes_are_backed_up_skipped_and_kept_off_their_host(cluster: Cluster)
     start(cluster, "kept")
     start(cluster, "cache", ",volume-opt=backup-every=0")
     inside(cluster, "kept", "echo precious > /data/file")
-    assert "pyswarm swarm update --volume-backup-every 1h" in pyswarm(cluster, "status")
+    assert details(cluster, "kept")["Protection"]["BackupEvery"] == 3600
 
     pyswarm(cluster, "swarm", "update", "--volume-backup-every", "1m")
     (store,) = wait_until(lambda: stores("kept"), 150, "the first backup is made")

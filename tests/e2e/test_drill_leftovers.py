@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 import yaml
-from support.cluster import Cluster
+from support.cluster import NO_DEFAULT_BACKUPS, Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
 from support.volume_commands import IDLE, pyswarm
@@ -44,7 +44,7 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         lab.down()
         lab.up(2, disks=True)
         cluster = Cluster(lab, hosts=2, managers=1)
-        cluster.form()
+        cluster.form(NO_DEFAULT_BACKUPS)
         pyswarm(cluster, "node", "update", "--availability", "pause", "h2")
         pyswarm(
             cluster, "compose", "-p", "shop", "-f", str(folder / "compose.yaml"), "up", "--wait", "--pull=never"

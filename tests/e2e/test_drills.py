@@ -160,7 +160,7 @@ def notes_project(image: str, check: str) -> dict[str, Any]:
 @pytest.fixture(scope="module")
 def swarm() -> Iterator[Cluster]:
     require_binary("restic", "rsync")
-    with Cluster.on_a_new_lab("drill", hosts=2, managers=1) as made, bystanders(made):
+    with Cluster.on_a_new_lab("drill", hosts=2, managers=1, default_backups=False) as made, bystanders(made):
         yield made
 
 

@@ -95,9 +95,11 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     require_binary("restic", "rsync")
     folder = tmp_path_factory.mktemp("registry")
     with (
-        Cluster.on_a_new_lab("update", hosts=1, managers=1) as swarm,
+        Cluster.on_a_new_lab("update", hosts=1, managers=1, default_backups=False) as swarm,
         limited_registry(swarm.lab, "h1", folder, QUOTA) as requests,
     ):
+        # The tests count the registry's requests, and turn the checks on where they need them.
+        pyswarm(swarm, "swarm", "update", "--image-check-every", "0")
         pyswarm(swarm, "login", "-u", USER, "-p", PASSWORD, LIMITED_ADDRESS)
         yield Site(swarm, folder, requests)
 

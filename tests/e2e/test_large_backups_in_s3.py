@@ -21,7 +21,7 @@ THRESHOLD_BYTES = 5 * 10**6
 def test_large_data_goes_to_s3_after_the_command_that_the_status_names(tmp_path: Path) -> None:
     require_binary("restic", "rsync")
     conda_forge.program("rclone")  # it cannot be installed from the lab's network, where the server starts
-    with Cluster.on_a_new_lab("ls3", hosts=2, managers=1) as cluster:
+    with Cluster.on_a_new_lab("ls3", hosts=2, managers=1, default_backups=False) as cluster:
         lab = cluster.lab
         with entered(f"/run/netns/{lab.netns('sw')}"):
             s3 = S3Server(tmp_path / "s3", lab_of(lab.prefix).switch_address)

@@ -41,7 +41,7 @@ _IMAGE_SETTINGS = (
 def swarm() -> Iterator[Cluster]:
     """A manager and a worker, which have Debian's PostgreSQL under the name of the official image."""
     archive = str(debian_image.root_file_system())
-    with Cluster.on_a_new_lab("pgb", hosts=2, managers=1) as cluster:
+    with Cluster.on_a_new_lab("pgb", hosts=2, managers=1, default_backups=False) as cluster:
         for host in ("h1", "h2"):
             changes = (f"--change={setting}" for setting in _IMAGE_SETTINGS)
             cluster.lab.docker(host, "import", *changes, archive, IMAGE, timeout_s=_TIMEOUT_S)

@@ -37,7 +37,7 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     token.write_text("the-token\n")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PYSWARM_LAB_DAEMON", f"pyswarmd --config /dev/null --metrics-token-file {token}")
-        with Cluster.on_a_new_lab("mon", hosts=2, managers=1) as cluster:
+        with Cluster.on_a_new_lab("mon", hosts=2, managers=1, default_backups=False) as cluster:
             variables = {"MONITORING_HOST": "h1", **import_images(cluster.lab, "h1", scratch)}
             settings = [f"{name}={value}" for name, value in variables.items()]
             cluster.lab.sh("h1", "env", f"--chdir={project}", *settings, "pyswarm", "compose", "up")

@@ -13,7 +13,7 @@ from support.steps import step
 from pyswarm.common.causes import Stage
 from pyswarm.manager.volume_data.operations.stages import words_of
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("without_default_backups")]
 
 #: Counts in each volume, and says at its end how far it has come. A signal must not end it between two volumes.
 WRITER = """

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from support import conda_forge
-from support.cluster import Cluster
+from support.cluster import NO_DEFAULT_BACKUPS, Cluster
 from support.compose_server import SERVER, compose_server, project
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
@@ -49,7 +49,7 @@ def test_every_kind_of_mount_keeps_its_data_owners_and_modes(tmp_path: Path) -> 
         lab.down()
         lab.up(2)
         swarm = Cluster(lab, hosts=2, managers=1)
-        swarm.form()
+        swarm.form(NO_DEFAULT_BACKUPS)
         for host in swarm.hosts:
             container = lab.docker(host, "create", "busybox").stdout.strip()
             lab.docker(host, "commit", "--change", "VOLUME /queue", container, "queue")
@@ -81,7 +81,7 @@ def test_every_kind_of_mount_keeps_its_data_owners_and_modes(tmp_path: Path) -> 
 def test_a_project_that_has_moved_out_keeps_its_images_and_data_and_can_move_in_again(tmp_path: Path) -> None:
     require_binary("restic", "rsync")
     read = "echo $RELEASE; cat /named/mark /directory/mark /path/mark"
-    with Cluster.on_a_new_lab("out", hosts=3, managers=1) as swarm:
+    with Cluster.on_a_new_lab("out", hosts=3, managers=1, default_backups=False) as swarm:
         lab = swarm.lab
         with compose_server(swarm, project("back", 18491), tmp_path) as server:
             server.succeeds("up", "--move-in", "--yes", "--pull", "never")

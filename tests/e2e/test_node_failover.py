@@ -16,7 +16,7 @@ READ = "cat /data/rows /files/rows"
 @pytest.fixture
 def swarm() -> Iterator[Cluster]:
     require_binary("restic", "btrfs", "rsync")
-    with Cluster.on_a_new_lab("over", hosts=3, managers=3) as made:
+    with Cluster.on_a_new_lab("over", hosts=3, managers=3, default_backups=False) as made:
         made.wait_etcd()
         yield made
 

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 def swarm() -> Iterator[Cluster]:
     """Only the two workers take tasks, so the data has to return to a host with an outdated copy."""
     require_binary("restic", "rsync")
-    with Cluster.on_a_new_lab("path", hosts=3, managers=1) as made:
+    with Cluster.on_a_new_lab("path", hosts=3, managers=1, default_backups=False) as made:
         pyswarm(made, "node", "update", "--availability", "pause", "h1")
         yield made
 

@@ -151,7 +151,7 @@ def unsent_on(host: str) -> str:
 def shop(tmp_path: Path) -> Iterator[Shop]:
     """Only the two workers take tasks, so the second failover leads back to the host with outdated data."""
     require_binary("restic", "rsync")
-    with Cluster.on_a_new_lab("story", hosts=3, managers=1) as swarm:
+    with Cluster.on_a_new_lab("story", hosts=3, managers=1, default_backups=False) as swarm:
         made, lab = Shop(swarm, tmp_path / "compose.yaml"), swarm.lab
         postgres.import_image(swarm, ("h2", "h3"))
         lab.sh("h2", "sh", "-ec", f"mkdir -p {UPLOADS}; touch {UPLOADS}/names")

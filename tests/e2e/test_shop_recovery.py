@@ -31,7 +31,7 @@ SHOW = "cat /usr/local/bin/start.sh /run/secrets/postgres_password; stat -c '%u 
 def test_the_shop_outlives_its_databases_host_and_then_its_swarm(tmp_path: Path) -> None:
     require_binary("restic", "btrfs")
     conda_forge.program("rclone")  # it cannot be installed from the lab's network, where the server starts
-    with Cluster.on_a_new_lab("rec", hosts=3, managers=1) as cluster:
+    with Cluster.on_a_new_lab("rec", hosts=3, managers=1, default_backups=False) as cluster:
         lab, shop = cluster.lab, Shop(cluster, tmp_path / "shop", is_protected=True)
         with entered(f"/run/netns/{lab.netns('sw')}"):
             s3 = S3Server(tmp_path / "s3", lab_of(lab.prefix).switch_address)

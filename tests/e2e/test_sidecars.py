@@ -110,7 +110,7 @@ class Project:
 
 @pytest.fixture
 def project(tmp_path: Path) -> Iterator[Project]:
-    with Cluster.on_a_new_lab("side", hosts=3, managers=1) as cluster:
+    with Cluster.on_a_new_lab("side", hosts=3, managers=1, default_backups=False) as cluster:
         pyswarm(cluster, "swarm", "update", "--allow", "device")
         yield Project(cluster, tmp_path)
 

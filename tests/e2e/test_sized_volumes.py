@@ -29,7 +29,7 @@ volumes:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("size", hosts=1, managers=1) as formed:
+    with Cluster.on_a_new_lab("size", hosts=1, managers=1, default_backups=False) as formed:
         yield formed
 
 

@@ -15,7 +15,7 @@ WRITE = (
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("sb", hosts=3, managers=1) as made:
+    with Cluster.on_a_new_lab("sb", hosts=3, managers=1, default_backups=False) as made:
         yield made
 
 

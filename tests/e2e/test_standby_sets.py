@@ -15,7 +15,7 @@ OPTIONS = ",volume-opt=size=256M,volume-opt=standby=1,volume-opt=backup-every=0"
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    with Cluster.on_a_new_lab("sbs", hosts=3, managers=1) as made:
+    with Cluster.on_a_new_lab("sbs", hosts=3, managers=1, default_backups=False) as made:
         yield made
 
 

@@ -10,7 +10,7 @@ from support.env import require_binary, wait_until
 from support.steps import step
 from support.volume_commands import FILL, SHOW, inside, pyswarm, refused, size_mib, start, wait_for_standby
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("without_default_backups")]
 
 
 @pytest.fixture

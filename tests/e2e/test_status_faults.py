@@ -117,7 +117,7 @@ class Operator:
 @pytest.fixture(scope="module")
 def deployed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Shop, str]]:
     """The shop on three managers, and what ``status --watch`` printed while it was deployed and updated."""
-    with Cluster.on_a_new_lab("stat", hosts=3, managers=3) as swarm:
+    with Cluster.on_a_new_lab("stat", hosts=3, managers=3, default_backups=False) as swarm:
         shop = Shop(swarm, tmp_path_factory.mktemp("shop"))
         (shop.directory / "compose.override.yaml").write_text(OVERRIDE)
         shop.import_base_image()

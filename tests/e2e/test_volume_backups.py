@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 def cluster() -> Iterator[Cluster]:
     """h1 is the manager, h2 a worker."""
     require_binary("restic", "rsync", "btrfs", "mkfs.xfs")
-    with Cluster.on_a_new_lab("bak", hosts=2, managers=1) as cluster:
+    with Cluster.on_a_new_lab("bak", hosts=2, managers=1, default_backups=False) as cluster:
         yield cluster
 
 

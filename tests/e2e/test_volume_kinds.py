@@ -28,7 +28,7 @@ HOME, OTHER = "h2", "h3"
 @pytest.fixture
 def swarm(tmp_path: Path) -> Iterator[Cluster]:
     require_binary("restic", "rsync", "mkfs.ext4", "mkfs.btrfs")
-    with Cluster.on_a_new_lab("kind", hosts=3, managers=1) as made:
+    with Cluster.on_a_new_lab("kind", hosts=3, managers=1, default_backups=False) as made:
         load_image(made, tmp_path / "image.tar")
         yield made
 

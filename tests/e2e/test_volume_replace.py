@@ -20,7 +20,7 @@ READ = "cat /data/row"
 def cluster() -> Iterator[Cluster]:
     """h1 is the manager, h2 and h3 are workers."""
     require_binary("restic", "rsync", "btrfs")
-    with Cluster.on_a_new_lab("rep", hosts=3, managers=1) as cluster:
+    with Cluster.on_a_new_lab("rep", hosts=3, managers=1, default_backups=False) as cluster:
         yield cluster
 
 

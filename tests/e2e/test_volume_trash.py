@@ -11,7 +11,7 @@ from support.env import require_binary
 from support.postgres_project import PostgresProject
 from support.volume_commands import pyswarm, refused
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.usefixtures("without_default_backups")]
 
 
 def undo_in(output: str) -> list[str]:

@@ -16,7 +16,7 @@ COUNT = 'trap "exit 0" TERM; echo $SLOT >> /data/starts; while :; do sleep 60 & 
 @pytest.fixture(scope="module")
 def formed() -> Iterator[Cluster]:
     """h1 is the manager, h2 and h3 are workers."""
-    with Cluster.on_a_new_lab("vol", hosts=3, managers=1) as cluster:
+    with Cluster.on_a_new_lab("vol", hosts=3, managers=1, default_backups=False) as cluster:
         yield cluster
 
 

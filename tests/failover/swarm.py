@@ -10,7 +10,7 @@ from failover.clients import Load, stored_ids
 from failover.guest_swarm import GuestSwarm, wait
 from failover.guests import Guest, make_disk
 from lab.names import lab_of
-from support.cluster import Cluster
+from support.cluster import NO_DEFAULT_BACKUPS, Cluster
 from support.lab import Lab
 
 MANAGERS = 3
@@ -43,7 +43,7 @@ class Swarm(GuestSwarm):
 
     def form(self) -> None:
         """Makes the swarm, while the guests boot. Tasks run only on those."""
-        self.cluster.form("--dispatcher-heartbeat", f"{HEARTBEAT_S}s")
+        self.cluster.form("--dispatcher-heartbeat", f"{HEARTBEAT_S}s", NO_DEFAULT_BACKUPS)
         for host in self.cluster.managers:
             self.pyswarm("node", "update", "--availability", "drain", host)
         self.join_guests()

@@ -49,6 +49,7 @@ import of_managers
 import of_mounts
 import of_names
 import of_nat
+import of_new_swarms
 import of_operations
 import of_orchestrator
 import of_path_files
@@ -100,6 +101,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_data_path.MUTANTS,
     *of_transport_options.MUTANTS,
     *of_nat.MUTANTS,
+    *of_new_swarms.MUTANTS,
     *of_forwarder.MUTANTS,
     *of_firewall.MUTANTS,
     *of_routed.MUTANTS,

@@ -18,6 +18,9 @@ from pyswarm.cli.provision.plan import ProvisionOptions, init_request
 from support.env import require_binary, require_root, wait_until
 from support.lab import VERB_LIMIT_S, Lab, LabFailure
 
+#: The option of ``swarm init`` for a test whose subject the default schedule of backups would disturb.
+NO_DEFAULT_BACKUPS = "--volume-backup-every=0"
+
 
 @dataclass(frozen=True)
 class RunningTask:
@@ -51,7 +54,7 @@ class Cluster:
     @classmethod
     @contextmanager
     def on_a_new_lab(
-        cls, prefix: str, hosts: int, managers: int, *, options: Sequence[str] = ()
+        cls, prefix: str, hosts: int, managers: int, *, options: Sequence[str] = (), default_backups: bool = True
     ) -> Iterator[Self]:
         """Makes a lab with a cluster, and takes it down afterwards. ``options`` are options of ``lab up``."""
         require_root()
@@ -60,7 +63,7 @@ class Cluster:
             lab.down()
             lab.up(hosts, *options)
             cluster = cls(lab, hosts, managers)
-            cluster.form()
+            cluster.form(*(() if default_backups else (NO_DEFAULT_BACKUPS,)))
             yield cluster
 
     def form(self, *init_options: str) -> None:

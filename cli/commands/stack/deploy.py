@@ -52,11 +52,11 @@ def deploy(
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.convert.contents import read_contents
     from pyswarm.cli.composefile.convert.host import check_policy, needs
-    from pyswarm.cli.composefile.stack.port_addresses import require_no_open_port
     from pyswarm.cli.deploy.current.snapshot import take_snapshot
     from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.planning.databases import require_no_orphan_in_stack
     from pyswarm.cli.deploy.stack.files import read_stack
+    from pyswarm.cli.deploy.stack.port_addresses import require_no_open_port
 
     loaded, wanted = read_stack(stack, files)
     contents = [StackFile.of(*content) for content in read_contents(wanted, loaded.files)]

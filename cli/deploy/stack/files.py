@@ -10,7 +10,7 @@ from pyswarm.cli.composefile.convert.clashes import check_ports
 from pyswarm.cli.composefile.convert.stack import Stack, convert
 from pyswarm.cli.composefile.stack import support
 from pyswarm.cli.composefile.stack.load import LoadedConfig, load
-from pyswarm.cli.composefile.stack.port_addresses import with_port_addresses
+from pyswarm.cli.deploy.stack.port_addresses import with_port_addresses
 from pyswarm.common.text import escaped
 
 

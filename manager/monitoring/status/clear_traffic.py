@@ -19,9 +19,7 @@ def clear_traffic(view: View) -> ClearTraffic | None:
     )
     if not public or len(view.nodes) < 2:
         return None
-    has_clear_network = any(
-        network.transport is not NetworkTransport.ENCRYPTED for network in view.networks.values()
-    )
-    if is_encrypted(view) and not has_clear_network:
+    transports = {network.transport for network in view.networks.values()}
+    if is_encrypted(view) and transports <= {NetworkTransport.ENCRYPTED}:
         return None
     return ClearTraffic(nodes=tuple(public), wireguard_port=wireguard_port(view))

@@ -4,6 +4,7 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
+from support.cluster import NO_DEFAULT_BACKUPS
 from support.created_swarm import CreatedSwarm, installed_hosts
 from support.runbook import Runbook
 
@@ -11,7 +12,7 @@ from support.runbook import Runbook
 @pytest.fixture
 def swarm(tmp_path: Path) -> Iterator[CreatedSwarm]:
     with installed_hosts("book", tmp_path) as made:
-        made.form("--encrypted")
+        made.form("--encrypted", NO_DEFAULT_BACKUPS)
         made.wait_etcd()
         yield made
 
