@@ -23,6 +23,7 @@ from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import release_volume, volume_id
+from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
@@ -90,9 +91,18 @@ class DatabaseKeeper(StoreLoop):
             self._retry_at_s = self.clock.monotonic() + RETRY_S
         due, self._due = self._due, set()
         if due:
+            await self._correct_new_tasks(due)
             await self._record_paths(due)
         if self._retried or self._has_discarded:
             self.wake_in(self._retry_at_s - self.clock.monotonic())
+
+    async def _correct_new_tasks(self, task_ids: Collection[str]) -> None:
+        """Gives those of these tasks their service's paths that were created while a path was being recorded."""
+        for task_id in sorted(task_ids):
+            with self.retries.contain(FailedObject("task", task_id)):
+                task = self.store.view.tasks.get(task_id)
+                if task is not None and _has_missed_paths(self.store.view, task):
+                    await self.store.update(partial(_pass_on_paths, task=task), reason="database paths")
 
     async def _record_paths(self, task_ids: Collection[str]) -> None:
         """Asks the nodes of these tasks about the tasks' ``unrecorded_paths``, and records the paths."""
@@ -146,18 +156,31 @@ def _is_idle(view: View, record_id: str) -> bool:
 
 
 def _may_have_paths(task: Task) -> bool:
-    return bool(task.spec.container_spec.mounts) and task.is_wanted and task.status.has_process
+    return bool(task.spec.container_spec.mounts) and task.is_wanted and not task.status.state.ended
+
+
+def _database_service(view: View, task: Task) -> Service | None:
+    """Returns the service of a task that is to run, if the service stays with a known database's paths."""
+    service = view.services.get(task.service_id)
+    if service is None or not _may_have_paths(task):
+        return None
+    return service if keeps_database(service.spec) and follows(service.spec.pyswarm) else None
+
+
+def _has_missed_paths(view: View, task: Task) -> bool:
+    """Returns whether a database's task that has yet to start lacks recorded paths of its service."""
+    service = _database_service(view, task)
+    return service is not None and not task.status.has_process and task.paths != service.paths
 
 
 def unrecorded_paths(view: View, task: Task) -> list[str]:
     """Returns the host paths in which a running task has a known database's data, and which are to be recorded
     for its slot if they are on a local file system. Pure.
     """
-    service = view.services.get(task.service_id)
-    if service is None or not _may_have_paths(task) or not keeps_database(service.spec):
+    if _database_service(view, task) is None or not task.status.has_process:
         return []
     paths = [path for path in sorted(database_sources(task.spec.container_spec)) if not why_left_out(path)]
-    if not paths or not follows(service.spec.pyswarm):
+    if not paths:
         return []
     claimed = [path for path, record in paths_on(view, task.node_id).items() if _is_claimed_by(task, record)]
     return [path for path in paths if not innermost(claimed, path)]
@@ -188,19 +211,24 @@ def record_paths_of(tx: Transaction, task_id: str, reports: Mapping[str, PathInf
             # Whatever was left at the path earlier is this database's data now.
             for volume, copy in outdated_on(view, task.node_id, path):
                 forget_copy(tx, volume.uid, copy)
-            _pass_on_to_tasks(tx, task)
+            _pass_on_paths(tx, task)
     return is_settled
 
 
-def _pass_on_to_tasks(tx: Transaction, running: Task) -> None:
-    """Gives the paths that were just recorded for a running task to its service and to that service's tasks. A
-    later task of the same slot that is prepared on another node is replaced, as it would start without the data.
+def _pass_on_paths(tx: Transaction, task: Task) -> None:
+    """Gives the recorded paths to a task's service and to that service's tasks. A task of the same slot that is
+    prepared on another node than the slot's paths is replaced, as it would start without the data.
     """
-    service = with_paths(tx, tx.view.services.find(running.service_id))
+    view = tx.view
+    if (stored := view.services.get(task.service_id)) is None:
+        return
+    service = with_paths(tx, stored)
     tx.update(service)
-    for task in list(tasks_with_new_paths(tx.view, service)):
-        tx.update(task)
-    of_slot = tx.view.tasks.by_slot(service.id, running.slot_key)
-    waiting = (task for task in of_slot if task.is_wanted and task.is_placed and not task.status.has_process)
-    if misplaced := [task for task in waiting if task.node_id != running.node_id and not task.status.state.ended]:
+    for changed in list(tasks_with_new_paths(view, service)):
+        tx.update(changed)
+    records = (record for path in service.paths for record in volumes_named(view, path))
+    node_ids = {record.node_id for record in records if _is_claimed_by(task, record)}
+    of_slot = (other for other in view.tasks.by_slot(service.id, task.slot_key) if _may_have_paths(other))
+    prepared = (other for other in of_slot if other.is_placed and not other.status.has_process)
+    if misplaced := [other for other in prepared if node_ids and other.node_id not in node_ids]:
         replace_outdated(tx, misplaced)

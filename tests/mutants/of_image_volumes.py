@@ -91,10 +91,18 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "database-successor-without-path",
         "a task that was prepared on another host before its slot's path was recorded is replaced",
-        "_pass_on_to_tasks",
+        "_pass_on_paths",
         "replace_outdated(tx, misplaced)",
         "pass",
-        f"{_DATABASES}::test_a_successor_that_was_prepared_elsewhere_before_the_record_never_starts",
+        f"{_DATABASES}::test_a_successor_that_was_created_without_knowing_the_record_never_starts",
+    ),
+    safeguard(
+        "successor-missed-image-volume",
+        "a task that was created while its slot's volume was being recorded is replaced",
+        "record_written",
+        "service is not None and added_volumes(task.spec)",
+        "False",
+        f"{_DATABASES}::test_a_successor_that_was_created_without_knowing_the_record_never_starts",
     ),
     safeguard(
         "named-database-volume-discarded",

@@ -50,6 +50,10 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
         path: name for path, name in written.items() if path in kept_paths and _may_record(view, task, path, name)
     }
     if not new:
+        # A task that was created while the record was being committed has missed the record. That task starts
+        # only after the reporting task has ended, and the report of that end comes here.
+        if service is not None and added_volumes(task.spec):
+            return _pass_on_to_later_tasks(tx, task, service)
         return []
     # Where two tasks of a slot ran side by side, the first one to write counts.
     known = recorded_volumes(view.volumes.values(), task)
@@ -95,7 +99,7 @@ def _pass_on_to_later_tasks(tx: Transaction, task: Task, service: Service) -> li
         if other.id == task.id or other.created_at < task.created_at or not _is_active(other):
             continue
         changed = with_image_volumes(view.volumes.values(), other)
-        if added_volumes(changed.spec) == added_volumes(other.spec):
+        if added_volumes(changed.spec).items() <= added_volumes(other.spec).items():
             continue
         if other.is_placed:
             outdated.append(other)

@@ -13,11 +13,9 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.docker.image_volumes import added_volumes
+from pyswarm.common.docker.image_volumes import added_volumes, without_volumes
 from pyswarm.common.types import Task, TaskState, TaskStatus, Volume
 from pyswarm.manager.consensus.state import Transaction, entry
-from pyswarm.manager.resources.volume_records import volume_id
-from pyswarm.manager.volume_data.databases import record_paths_of
 
 pytestmark = pytest.mark.slow
 
@@ -150,23 +148,23 @@ def test_a_path_is_recorded_only_once_its_host_has_answered(admin: Admin) -> Non
     assert [record.spec.name for record in admin.records()] == [PATH]
 
 
-def test_a_successor_that_was_prepared_elsewhere_before_the_record_never_starts(admin: Admin) -> None:
-    admin.set_common_format(previous_release.FORMAT)
-    admin.create(BIND)
-    (old,), home, store = admin.running(), admin.home(), admin.world.store
+@both_mounts
+def test_a_successor_that_was_created_without_knowing_the_record_never_starts(admin: Admin, mount: str) -> None:
+    """The transactions that store the record and the successor change different objects, so both can commit."""
+    admin.create(mount)
+    (old,), home = admin.running(), admin.home()
     elsewhere = next(host for host in admin.world.hosts[1:] if host is not home)
-    status = TaskStatus(state=TaskState.ASSIGNED)
-    successor = replace(old, id="next", node_id=elsewhere.node_id, status=status, replaces=old.id)
-    reports = {volume_id(home.node_id, PATH): home.inspect_paths([PATH])[0]}
+    successor = replace(old, id="next", node_id=elsewhere.node_id, status=TaskStatus(state=TaskState.ASSIGNED))
+    successor = replace(successor, spec=without_volumes(old.spec), paths=(), desired_state=TaskState.READY)
 
-    def record(tx: Transaction) -> None:
-        tx.create(replace(successor, desired_state=TaskState.READY))
-        record_paths_of(tx, old.id, reports)
-        assert not tx.view.tasks.find(successor.id).is_wanted
+    def hand_over(tx: Transaction) -> None:
+        tx.create(replace(successor, replaces=old.id))
+        tx.update(replace(tx.view.tasks.find(old.id), desired_state=TaskState.SHUTDOWN))
 
-    admin.world.run(store.update(record))
+    home.stop_s = 1
+    admin.world.run(admin.world.store.update(hand_over))
     admin.world.wait(SETTLE_S)
-    assert (admin.home(), admin.data()) == (home, (1,))
+    assert (admin.home(), admin.data()) == (home, (1, 2))
 
 
 def test_a_new_replica_is_not_sent_to_the_path_of_another_replica(admin: Admin) -> None:
