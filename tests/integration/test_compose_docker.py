@@ -54,7 +54,7 @@ SERVICE_KEYS = (
     "    depends_on: [b, a]\n    links: [c]",
     "build: ./x\n    container_name: n\n    privileged: true\n    restart: always\n"
     "    pid: host\n    security_opt: [a]",
-    "logging: {options: {max-size: 10m}}\n    ports: !reset ['127.0.0.1:80:80']\n    labels: !override {a: b}",
+    "logging: {options: {max-size: 10m}}\n    ports: !reset ['80:80']\n    labels: !override {a: b}",
     "deploy: {rollback_config: {failure_action: rollback}, restart_policy: {condition: ''}, mode: ''}",
     "volumes: [{type: bind, source: /a, target: /b, bind: {selinux: z}}, "
     "{type: volume, source: v, target: /c, volume: {subpath: s}}, {type: tmpfs, target: /t, tmpfs: {mode: 5}}]",
