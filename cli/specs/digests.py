@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 #: How long to wait for a registry. Registries answer in a second or two, but an engine that cannot reach one may
 #: try for 20 seconds.
 ANSWER_LIMIT_S = 5.0
+#: How long to wait for a registry without which the command fails.
+_REQUIRED_ANSWER_LIMIT_S = 30.0
 #: A registry may answer with a whole web page.
 _MAX_REASON_CHARS = 400
 
@@ -28,16 +30,19 @@ class FailedLookup(NamedTuple):
 
     reason: str
     refusal: RegistryRefusal | None = None
+    is_timeout: bool = False
 
 
 class ImageResolver:
     """Asks registries, through the daemon, for the digests of images during one command.
 
-    All methods but ``has`` ask once for each image. A registry that did not answer is not asked again.
+    All methods but ``has`` and ``final_failure`` ask once for each image, and do not ask a registry again that did
+    not answer.
     """
 
     def __init__(self, client: Client) -> None:
-        self._client = Client(client.host, ANSWER_LIMIT_S)
+        self._limit_s = ANSWER_LIMIT_S
+        self._client = Client(client.host, self._limit_s)
         self._answers: dict[str, Any] = {}
         self._silent: set[str] = set()
         self._reported: set[str] = set()
@@ -87,6 +92,18 @@ class ImageResolver:
         answer = self._answers[image]
         return answer if isinstance(answer, FailedLookup) else None
 
+    def final_failure(self, image: str, auth: str) -> FailedLookup | None:
+        """Returns what ``failure`` does, for an image without which the command fails. After a timeout, the
+        registry is asked again, and this lookup and all later lookups get more time.
+        """
+        failure = self.failure(image, auth)
+        if failure is not None and failure.is_timeout:
+            self._limit_s = _REQUIRED_ANSWER_LIMIT_S
+            self._client = Client(self._client.host, self._limit_s)
+            self._silent.discard(registry_of(image))
+            del self._answers[image]
+        return self.failure(image, auth)
+
     def has(self, image: str) -> bool:
         """Returns whether the image can be found in its registry without the user's credentials. Returns False
         also if the registry does not answer.
@@ -109,7 +126,7 @@ class ImageResolver:
                 self._silent.add(registry)
             except DaemonError as exc:
                 return FailedLookup(one_line(str(exc), _MAX_REASON_CHARS), refusal_in(str(exc)))
-        return FailedLookup(f"no answer within {ANSWER_LIMIT_S:g} s")
+        return FailedLookup(f"no answer within {self._limit_s:g} s", is_timeout=True)
 
 
 def unless_spread(answer: Any, warnings: list[str]) -> list[str]:

@@ -10,8 +10,9 @@ for each tag.
 4. The registry is asked for a tag that the project does not know, or whose recorded image is gone.
 5. The tag that ``--move-in`` has made for an image stays until a pull. The service returns to the original tag
    only if no registry offers that tag and a host has a newer image under it, as after a build or a load.
-6. ``--pull always`` fails if the registry refuses a lookup in a repository from which the service has its image.
-   Registries also refuse names that they do not know, so for any other image a refusal is only a warning.
+6. ``--pull always`` and ``pull_policy: always`` fail if the registry does not give the tag's digest, unless the
+   image may be from no registry. A registry's answer does not tell which images those are, as registries also
+   refuse names that they do not know.
 
 The leader chooses the image for a name without a digest. ``builds/pulling.py`` says when a registry's image
 replaces an image that the project builds.
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
 #: The values of ``--resolve-image``. Services that ask the registry come first, so that the others follow.
 _POLICY_ORDER = ("always", "changed", "never")
 _REMEDIES = {
+    None: "Check that the registry is reachable and has the tag",
     RegistryRefusal.ACCESS: "Correct the login for the registry",
     RegistryRefusal.RATE_LIMIT: "Try again when the registry's rate limit allows it",
 }
@@ -75,7 +77,7 @@ class TagImage(NamedTuple):
 class WantedService(NamedTuple):
     """A service that a command deploys. ``policy`` is a value of ``--resolve-image``, and ``auth`` is the user's
     registry credentials. ``is_built`` says that the project builds the service's image, and ``is_pinned`` that
-    the spec has the image that ``--move-in`` keeps.
+    the spec has the image that ``--move-in`` keeps. ``pull_policy`` is as in the Compose files, or empty.
     """
 
     spec: ServiceSpec
@@ -83,6 +85,7 @@ class WantedService(NamedTuple):
     auth: str
     is_built: bool
     is_pinned: bool
+    pull_policy: str
 
 
 class ProjectImages:
@@ -139,8 +142,8 @@ class ProjectImages:
                 template["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}
         unresolved = []
         if known is None or service.policy == "always":
-            if self._is_pull and service.policy == "always":
-                self._require_no_refusal(service, tag, known)
+            if service.policy == "always" and (self._is_pull or service.pull_policy == "always"):
+                self._require_pull(service, tag, known)
             unresolved = self.resolver.put(template, tag, service.auth, ask=service.policy != "never")
             found = TagImage(tag, image_of(spec), _platforms(spec))
             if found.name != tag and self.resolver.find(tag, service.auth) is not None:
@@ -161,24 +164,37 @@ class ProjectImages:
             return []
         return self.resolver.platforms(known.name, service.auth)
 
-    def _require_no_refusal(self, service: WantedService, tag: str, known: TagImage | None) -> None:
+    def _require_pull(self, service: WantedService, tag: str, known: TagImage | None) -> None:
         """Raises CliError if the pull of ``tag`` fails by rule 6. ``known`` is the image that the service would
         get without a pull.
+        """
+        # A digest in the Compose files needs no lookup to name the right image.
+        if "@" in tag or self.resolver.failure(tag, service.auth) is None:
+            return
+        if not self._needs_registry(service, tag, known):
+            return
+        if (failure := self.resolver.final_failure(tag, service.auth)) is not None:
+            instead = "use --pull missing" if self._is_pull else "set the service's pull_policy to missing"
+            raise CliError(
+                f"cannot pull {tag} for {service.spec['Name']}, so nothing was deployed: "
+                f"{failure.reason.rstrip('.')}. {_REMEDIES[failure.refusal]}, or {instead}"
+            )
+
+    def _needs_registry(self, service: WantedService, tag: str, known: TagImage | None) -> bool:
+        """Returns whether the image of ``tag`` is known to come from a registry: the service has a digest from the
+        same repository, a host has pulled or pushed its copy of the image, or neither a host nor a build has it.
         """
         name = service.spec["Name"]
         images = [] if known is None else [known.name]
         if name in self._deployed:
             images.append(image_of(self._deployed[name]["Spec"]))
-        is_from_registry = any("@" in image and repository_of(image) == repository_of(tag) for image in images)
-        # A digest in the Compose files needs no lookup to name the right image.
-        if not is_from_registry or "@" in tag:
-            return
-        failure = self.resolver.failure(tag, service.auth)
-        if failure is not None and failure.refusal is not None:
-            raise CliError(
-                f"cannot pull {tag} for {name}, so nothing was deployed: {failure.reason.rstrip('.')}. "
-                f"{_REMEDIES[failure.refusal]}, or leave out --pull always"
-            )
+        if any("@" in image and repository_of(image) == repository_of(tag) for image in images):
+            return True
+        if service.is_built:
+            return False
+        if copies := self._tagged(tag) + ([] if known is None else self._tagged(known.name)):
+            return any(_was_in_registry(copy, repository_of(tag)) for copy in copies)
+        return self._knows_all_hosts
 
     def _known_image(self, service: WantedService, tag: str) -> TagImage | None:
         """Returns the image that the service gets without a pull, or None if the project has none for its tag."""
@@ -227,9 +243,7 @@ class ProjectImages:
         tag, name = recorded.tag, recorded.name
         is_gone = False
         if recorded.is_moved_in:
-            is_gone = (
-                self._host_images is not None and not self._host_images["Warnings"] and not self._tagged(name)
-            )
+            is_gone = self._knows_all_hosts and not self._tagged(name)
         elif service.policy == "changed" and self.resolver.find(name, service.auth) is None:
             newest = self.resolver.find(tag, service.auth)
             is_gone = newest is not None and f"{tag}@{newest['Descriptor']['digest']}" != name
@@ -254,6 +268,11 @@ class ProjectImages:
         """Returns the hosts' images that are known to have the tag."""
         images = [] if self._host_images is None else self._host_images["Images"]
         return [image for image in images if tag in map(with_tag, image["RepoTags"])]
+
+    @property
+    def _knows_all_hosts(self) -> bool:
+        """Whether the list of the hosts' images is complete."""
+        return self._host_images is not None and not self._host_images["Warnings"]
 
     @cached_property
     def _host_images(self) -> Any:
@@ -335,6 +354,14 @@ def keep_images(client: Client, project: str, services: Iterable[Service]) -> No
     except DaemonError as exc:
         # The removal must go on, as it may be what makes room in a store that is full.
         warn(None, [f"the next 'up' may get newer images than those that {project} has now: {exc}"])
+
+
+def _was_in_registry(host_image: Any, repository: str) -> bool:
+    """Returns whether a host is known to have pulled its image from the repository, or to have pushed it there.
+    containerd's image store lists the ID of every image as a digest, so such a digest proves nothing.
+    """
+    digests = (name for name in host_image["RepoDigests"] if repository_of(name) == repository)
+    return any(name.partition("@")[2] != host_image["Id"] for name in digests)
 
 
 def _by_tag(held: Mapping[str, TagImage]) -> dict[str, TagImage]:

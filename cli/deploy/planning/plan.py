@@ -444,6 +444,10 @@ class Planner:
         joined = owners(self._deployment.services)
         # A service that stays as it is still pulls, for the next ``up``.
         kept = set(self._deployment.services if choices.keep_existing else ())
+        pull_policies = {
+            service_name(project.name, key): service.get("pull_policy", "")
+            for key, service in project.model["services"].items()
+        }
         wanted = []
         for name, spec in specs.items():
             if name in choices.left_out:
@@ -462,7 +466,7 @@ class Planner:
                 awaited = [dependency for dependency in dependencies if dependency["Service"] not in absent]
                 spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
             is_pinned = name in self._pinned_services
-            wanted.append(WantedService(spec, policy, auth, is_built=image in built, is_pinned=is_pinned))
+            wanted.append(WantedService(spec, policy, auth, image in built, is_pinned, pull_policies.get(name, "")))
         requests = self._images.requests(wanted)
         for name in (service.spec["Name"] for service in wanted if service.is_built):
             requests[name] = marked_if_pulled(requests[name])

@@ -17,6 +17,7 @@ from pyswarm.cli.shared.errors import DaemonError, NoAnswer
 TAG = "app:latest"
 MOVED_IN = f"{TAG}-moved-in-0123456789ab"
 SERVICE = {"image": "app"}
+HOST_IMAGE_ID = f"sha256:{'a' * 64}"
 DENIED = DaemonError(403, "errors:\ndenied: requested access to the resource is denied\nunauthorized: log in\n")
 
 
@@ -31,6 +32,10 @@ class Project:
         self.world, self.releases = world, [1]
         #: The hosts' images: for each tag, the number of its build.
         self.host_images = {MOVED_IN: 1}
+        #: The digests that the hosts list for their images.
+        self.host_digests: list[str] = []
+        #: How long the registry takes to answer.
+        self.delay_s = 0
         #: The error with which the engine answers each lookup, if any.
         self.lookup_error: Exception | None = None
         #: The architectures of the releases that are not for amd64 alone.
@@ -74,12 +79,14 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
     def with_registry(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
         if path == "/pyswarm/images":
             images = [
-                {"RepoTags": [tag], "RepoDigests": [], "Created": build, "Pyswarm": {"Key": str(build)}}
+                {"Id": HOST_IMAGE_ID, "RepoTags": [tag], "RepoDigests": made.host_digests, "Created": build, "Pyswarm": {"Key": str(build)}}
                 for tag, build in made.host_images.items()
             ]
             return {"Images": images, "Warnings": []}
         if not path.startswith("/distribution/"):
             return request(client, method, path, *args, **kwargs)
+        if made.delay_s > client._timeout_s:
+            raise NoAnswer
         if made.lookup_error is not None:
             raise made.lookup_error
         for image in map(release, reversed(made.releases)):
@@ -283,7 +290,8 @@ def test_the_pull_option_reaches_a_service_that_was_rolled_back(project: Project
 def test_a_failed_pull_passes_no_image_on(project: Project) -> None:
     roll_back_worker(project)
     project.releases.clear()
-    project.type("compose up -d --pull always worker", "compose up -d")
+    project.write(web=SERVICE, worker=SERVICE | {"pull_policy": "daily"})
+    project.type("compose up -d worker", "compose up -d")
     assert project.images() == {"web": release(2), "worker": release(1)}
 
 
@@ -305,37 +313,67 @@ def test_run_does_not_build_while_the_service_runs_the_registrys_image(project: 
     assert project.images() == {"web": release(1), "run": release(1)}
 
 
-def test_pull_always_fails_before_any_change_if_the_registry_refuses(project: Project) -> None:
-    def require_refusal(reason: str) -> None:
-        before = list(project.world.store.view.services.values())
-        outcome = project.world.pyswarm("compose", "up", "-d", "--pull", "always")
-        assert not outcome.is_ok
-        assert "nothing was deployed" in outcome.output
-        assert reason in outcome.output
-        assert list(project.world.store.view.services.values()) == before
+def require_failed_pull(project: Project, reason: str, command: str = "compose up -d --pull always") -> None:
+    before = list(project.world.store.view.services.values())
+    outcome = project.world.pyswarm(*command.split())
+    assert not outcome.is_ok
+    assert "nothing was deployed" in outcome.output
+    assert reason in outcome.output
+    assert list(project.world.store.view.services.values()) == before
 
+
+def test_pull_always_fails_before_any_change_if_it_cannot_pull(project: Project) -> None:
     project.type("compose up -d")
     project.write(web=SERVICE | {"command": "x"}, worker=SERVICE)
+    project.releases.clear()
+    require_failed_pull(project, "manifest unknown. Check that the registry")
+    project.lookup_error = NoAnswer()
+    require_failed_pull(project, "no answer within 30 s")
     project.lookup_error = DaemonError(429, "toomanyrequests: wait")
-    require_refusal("toomanyrequests: wait. Try again")
+    require_failed_pull(project, "toomanyrequests: wait. Try again")
     project.lookup_error = DENIED
     project.write(web={"image": "app:2"})
-    require_refusal("cannot pull app:2 for app_web")
+    require_failed_pull(project, "cannot pull app:2 for app_web")
     project.write(web=SERVICE, worker=SERVICE)
     project.type("compose down")
-    require_refusal("requested access to the resource is denied")
+    require_failed_pull(project, "requested access to the resource is denied")
+    project.type("compose up -d --pull missing")
 
 
-def test_other_failed_lookups_are_warnings_with_the_reason(project: Project) -> None:
+def test_pull_always_waits_for_a_slow_registry(project: Project) -> None:
     project.type("compose up -d")
-    for project.lookup_error in (NoAnswer(), DaemonError(404, "manifest unknown")):
-        reason = str(project.lookup_error) or "no answer within 5 s"
-        assert f"({reason}): the service stays" in project.type("compose up -d --pull always")
-    project.lookup_error = DENIED
+    project.releases.append(2)
+    project.delay_s = 20
+    project.type("compose up -d --pull always")
+    assert set(project.images().values()) == {release(2)}
+
+
+def test_the_pull_policy_always_fails_too_and_an_interval_warns(project: Project) -> None:
+    project.type("compose up -d")
+    project.releases.clear()
     project.write(web=SERVICE | {"pull_policy": "always"}, worker=SERVICE)
-    assert "access to the resource is denied" in project.type("compose up -d")
-    assert set(project.images().values()) == {release(1)}
+    require_failed_pull(project, "pull_policy to missing", "compose up -d")
+    require_failed_pull(project, "pull_policy to missing", "compose run -d web")
+    project.type("compose up -d --pull missing")
+    project.write(web=SERVICE | {"pull_policy": "daily"}, worker=SERVICE)
+    assert "(manifest unknown): the service stays" in project.type("compose up -d")
+
+
+def test_pull_always_fails_for_a_registrys_image_that_no_service_has_a_digest_of(project: Project) -> None:
+    project.releases.clear()
+    require_failed_pull(project, "manifest unknown")
+    project.host_images, project.host_digests = {TAG: 1}, [release(1).replace(TAG, "app")]
+    require_failed_pull(project, "manifest unknown")
+    project.host_images = {MOVED_IN: 1}
+    project.move_in(web=MOVED_IN, worker=MOVED_IN)
+    require_failed_pull(project, "manifest unknown")
+
+
+@pytest.mark.parametrize("digests", [[], [f"local@{HOST_IMAGE_ID}"], [release(1).replace(TAG, "app")]])
+def test_pull_always_deploys_an_image_that_is_in_no_registry(project: Project, digests: list[str]) -> None:
     # Docker Hub refuses a repository that it does not know. A digest needs no lookup.
+    project.lookup_error = DENIED
+    project.host_images, project.host_digests = {"local:latest": 1}, digests
     project.write(web={"image": "local"}, worker={"image": release(1)})
     project.type("compose up -d --pull always", "compose up -d --pull always")
     assert project.images() == {"web": "local:latest", "worker": release(1)}
