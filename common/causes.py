@@ -224,6 +224,8 @@ class ErrorCause(_ReportedCause):
     NO_ANSWER = "no-answer"
     #: A backup needs a pause of containers, and none is allowed.
     NO_PAUSE = "no-pause"
+    #: An automatic backup cannot take a volume, because its data needs a large backup.
+    TOO_LARGE = "too-large"
     #: A file of a backup repository is corrupt or missing.
     DAMAGE = "damage"
     NO_IMAGE = "no-image"

@@ -16,6 +16,8 @@ class ProjectBackupRequest(Object, frozen=True):
     max_pause_s: float = 0.0
     #: Whether it is the backup after a move from Docker Compose, of a project whose data has no schedule.
     is_first: bool = False
+    #: Whether the backup waits for a slow measurement of data whose size is unknown, and does not leave it out.
+    waits_for_sizes: bool = False
 
     @property
     def is_automatic(self) -> bool:
@@ -68,6 +70,8 @@ class Part(Object, frozen=True):
     at: datetime | None = None
     #: Why the volume is left out; empty otherwise.
     reason: str = ""
+    #: Whether the reason is that the volume has too much data for an automatic backup.
+    is_too_large: bool = False
     #: The copy with unsent data that the volume gets, with its host.
     unsent: str = ""
     #: The recorded paths that lie in that unsent data, and must not be deleted with it.

@@ -28,6 +28,7 @@ def operation_json(op: Operation, progress: OperationProgress | None = None) -> 
         "Labels": op.spec.labels,
         "IsForDeployment": op.spec.is_for_deployment,
         "State": op.state.value,
+        "Causes": [cause.value for cause in op.causes],
         "Step": op.step,
         "Progress": {
             "DoneBytes": progress.done_bytes,

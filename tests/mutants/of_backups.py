@@ -9,6 +9,7 @@ _DECISIONS = "unit/manager/volume_data/backups/test_decisions.py"
 _CLOCKS = "component/manager/volume_data/backups/test_wrong_clocks.py"
 _INCREMENTAL = "integration/test_incremental_backups.py"
 _LARGE = "component/manager/volume_data/backups/test_large_data.py"
+_PROJECT = "component/manager/volume_data/test_project_data.py"
 _ROOM = "component/manager/volume_data/backups/test_room.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -16,16 +17,40 @@ MUTANTS: tuple[Mutant, ...] = (
         "required-backup-not-stored",
         "nothing is deployed before a required backup is stored",
         "DeploymentBackup.take",
-        "uses_volumes or self._is_required",
+        "uses_volumes or must_succeed",
         "uses_volumes",
-        "component/manager/volume_data/test_project_data.py::test_nothing_is_deployed_without_a_required_backup",
+        f"{_PROJECT}::test_nothing_is_deployed_without_a_required_backup",
+    ),
+    safeguard(
+        "job-after-failed-backup",
+        "a deployment that may change data stops if its backup fails",
+        "DeploymentBackup.take",
+        "self._is_required or may_change_data",
+        "self._is_required",
+        f"{_PROJECT}::test_no_job_runs_if_the_backup_of_one_volume_fails",
+    ),
+    safeguard(
+        "job-after-incomplete-backup",
+        "a deployment that may change data stops if its backup leaves out data that is not large",
+        "blocking_parts",
+        'not part.get("IsTooLarge")',
+        "False",
+        f"{_PROJECT}::test_no_job_runs_while_a_host_with_data_is_down",
+    ),
+    safeguard(
+        "database-image-after-failed-backup",
+        "a database gets no new image after a failed backup",
+        "_has_database_data",
+        " or of_source(volumes, mount.source)",
+        "",
+        f"{_PROJECT}::test_a_database_gets_no_new_image_without_a_backup_and_a_rollback_needs_none",
     ),
     safeguard(
         "unmeasured-data-backed-up",
         "no automatic backup starts before the size of its data is known",
         "_why_left_out",
         "        return None\n",
-        '        return ""\n',
+        "        return _Omission()\n",
         f"{_LARGE}::test_a_move_does_not_wait_without_end",
     ),
     safeguard(

@@ -25,8 +25,9 @@ if TYPE_CHECKING:
 
 @command("update", "pyswarm compose update 3f9a1c07b2de\npyswarm compose -p shop update 3f9a1c07b2de")
 @click.argument("update_id", metavar="ID")
+@click.option("--no-backup", is_flag=True, help="Do not back up the data first")
 @pass_client
-def update(client: Client, update_id: str) -> None:
+def update(client: Client, update_id: str, no_backup: bool) -> None:
     """Deploy exactly the images that 'drill --pull' has rehearsed, and wait until the services are healthy.
 
     A rehearsal that has passed prints this command. It needs no files, and backs up all data first. It refuses if
@@ -41,7 +42,7 @@ def update(client: Client, update_id: str) -> None:
     project = project_name()
     with project_lock(client, project, "compose update") as lock:
         emit_lines(change_lines(rehearsed_changes(client, project, update_id)))
-        backup_ids = DeploymentBackup(client, project, is_required=True).take_all()
+        backup_ids = () if no_backup else DeploymentBackup(client, project, is_required=True).take_all()
         # Commands such as 'service update' do not wait for the lock. The rehearsal is asked about again for their
         # changes up to the snapshot, and the services' versions reveal later changes.
         before, resolver = take_snapshot(client, project), ImageResolver(client)

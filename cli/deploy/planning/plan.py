@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents
+from pyswarm.cli.deploy.planning.data_changes import ChangedService, may_change_data
 from pyswarm.cli.deploy.planning.databases import (
     replaced_databases,
     require_known_end,
@@ -319,6 +320,15 @@ class Planner:
             require_no_orphan_on_data(plan.before, staying, self._starting_specs(plan), self._choices.data)
         require_known_end(plan.before, self.replaced_databases(plan))
 
+    def may_change_data(self, plan: ProjectPlan, renames: Iterable[Rename]) -> bool:
+        """Returns whether the plan must not be applied after a failed backup, by the rules of ``data_changes.py``."""
+        former_names = {rename.new: rename.old for rename in renames}
+        changed = [
+            ChangedService(change.request.spec, change.has_new_image, former_names.get(name, ""))
+            for name, change in plan.services.items()
+        ]
+        return may_change_data(changed, self._volumes)
+
     def replaced_databases(self, plan: ProjectPlan) -> list[str]:
         """Returns the names of the services that the plan removes, and on whose data it starts a database."""
         return replaced_databases(plan.steps.gone, self._starting_specs(plan))
@@ -466,7 +476,9 @@ class Planner:
                 awaited = [dependency for dependency in dependencies if dependency["Service"] not in absent]
                 spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
             is_pinned = name in self._pinned_services
-            wanted.append(WantedService(spec, policy, auth, image in built, is_pinned, pull_policies.get(name, "")))
+            wanted.append(
+                WantedService(spec, policy, auth, image in built, is_pinned, pull_policies.get(name, ""))
+            )
         requests = self._images.requests(wanted)
         for name in (service.spec["Name"] for service in wanted if service.is_built):
             requests[name] = marked_if_pulled(requests[name])

@@ -1,11 +1,14 @@
 """Takes the backup of a project's data before ``up`` changes an image or runs a job.
 
-1. ``up`` waits until the data is *captured*, so that later writes no longer get into the backup, for as long as
-   that makes progress. The backup is then usually stored in the background.
-2. If the backup cannot be made, or leaves data out, the deployment goes on, as it may be the repair. The command's
-   last lines then say what a rollback cannot bring back.
-3. A *required* backup precedes any change. It must be complete and stored, or nothing is deployed.
+1. A deployment that may change data (``planning/data_changes.py``) waits until its backup is stored. If the backup
+   fails or is incomplete, nothing is deployed.
+2. Any other deployment waits until the data is *captured*, so that later writes no longer get into the backup. The
+   backup is then usually stored in the background. If it fails or leaves data out, the deployment goes on, as it
+   may be the repair, and the command's last lines say what a rollback cannot bring back.
+3. A *required* backup precedes any change. It must be stored and leave out no data that has a schedule, not even
+   large data, or nothing is deployed.
 4. The backup before a rehearsed update is required, and also has the data that no schedule covers.
+5. A command waits for as long as the backup makes progress. It cancels a backup that it no longer waits for.
 """
 
 from collections.abc import Iterator
@@ -14,6 +17,7 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
+from pyswarm.cli.deploy.planning.data_changes import blocking_parts
 from pyswarm.cli.deploy.planning.plan import ProjectPlan
 from pyswarm.cli.deploy.project_data.requests import (
     POLL_S,
@@ -27,10 +31,9 @@ from pyswarm.cli.deploy.project_data.stalls import NO_PROGRESS, StallTimer
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, NoDaemon, ReportedError
 from pyswarm.cli.shared.messages import warn_last
-from pyswarm.cli.shared.output import emit, note
-from pyswarm.cli.specs.mode import is_job, mode_of
-from pyswarm.cli.specs.schedule import has_schedule
-from pyswarm.cli.tasks.progress.operation import described, wait_ended
+from pyswarm.cli.shared.output import emit, note, warn
+from pyswarm.cli.tasks.progress.operation import described
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.text import abridged, escaped
 
 _MAX_NAMED = 3
@@ -38,39 +41,52 @@ _MAX_NAMED = 3
 _MAX_PAUSE_S = 300.0
 
 
+class _TooLarge(CliError):
+    """A backup has failed because a host has found a volume too large. The next backup leaves that volume out."""
+
+
 class DeploymentBackup:
     """The backup that one ``compose up`` takes of the project's data that has a backup schedule."""
 
-    def __init__(self, client: Client, project: str, *, is_required: bool) -> None:
+    def __init__(
+        self, client: Client, project: str, *, is_required: bool, skip_option: str = "--no-backup"
+    ) -> None:
+        """``skip_option`` tells the user how to deploy without the backup, as the words that follow "use"."""
         self._client = client
         self._project = project
         self._is_required = is_required
-        instead = " instead of --require-backup" if is_required else ""
-        self._hint = f" (to skip the backup, use --no-backup{instead})"
+        self._skip_option = skip_option
+        self._hint = f" (to skip the backup, use {skip_option})"
         #: The volumes that the backup covers, each with its newest earlier backup.
         self._parts: list[Any] = []
         #: The IDs of the operations that store the captured data in the background.
         self._storing_ids: list[str] = []
 
-    def take(self, plan: ProjectPlan, *, has_renames: bool = False) -> tuple[str, ...]:
+    def take(self, plan: ProjectPlan, *, may_change_data: bool, has_renames: bool) -> tuple[str, ...]:
         """Backs up the data if the plan calls for that, and returns the IDs of the backups, if any.
         ``has_renames`` says that volumes are about to go to renamed services.
 
-        Raises CliError if the backup is required and cannot be made.
+        Raises CliError if the backup fails, and is required or the plan ``may_change_data``.
         """
-        if plan.is_empty or not (self._is_required or _may_migrate_data(plan)):
+        must_succeed = self._is_required or may_change_data
+        if plan.is_empty or not (must_succeed or any(change.has_new_image for change in plan.services.values())):
             return ()
         # Any other operation on a volume would cancel its backup, so such a plan waits until the backup is stored.
         uses_volumes = bool(has_renames or plan.volumes or plan.edited_paths)
+
+        def attempt() -> tuple[str, ...]:
+            answer = self._begin(waits_for_sizes=must_succeed)
+            return self._complete(answer, must_succeed=must_succeed, until_stored=uses_volumes or must_succeed)
+
         try:
-            return self._complete(
-                self._begin(self._hint), self._hint, until_stored=uses_volumes or self._is_required
-            )
+            with suppress(_TooLarge):
+                return attempt()
+            return attempt()
         except NoDaemon:
             raise
         except CliError as exc:
-            if self._is_required:
-                raise _refusal(exc) from exc
+            if must_succeed:
+                raise self._refusal(exc) from exc
             note("Deploying without a backup")
             self._warn_not_made(str(exc))
             return ()
@@ -80,15 +96,15 @@ class DeploymentBackup:
         leave data out, it makes the backup that ``compose backup`` makes. Raises CliError if that fails.
         """
         try:
-            answer = self._begin("")
+            answer = self._begin(waits_for_sizes=False)
             if answer.get("LeftOut") or answer.get("Unscheduled"):
                 _cancel(self._client, answer.get("Operations", []))
-                answer = ask(self._client, self._project, "backup", {"MaxPause": _MAX_PAUSE_S}, gives_up=True)
-            return self._complete(answer, "", until_stored=True)
+                answer = self._ask({"MaxPause": _MAX_PAUSE_S})
+            return self._complete(answer, must_succeed=True, until_stored=True)
         except NoDaemon:
             raise
         except CliError as exc:
-            raise _refusal(exc) from exc
+            raise self._refusal(exc) from exc
 
     @contextmanager
     def checked_afterwards(self) -> Iterator[None]:
@@ -102,48 +118,59 @@ class DeploymentBackup:
             raise
         self._check_stored()
 
-    def _begin(self, hint: str) -> Any:
-        return ask(self._client, self._project, "backup", {"IsForDeployment": True}, gives_up=True, hint=hint)
+    def _begin(self, *, waits_for_sizes: bool) -> Any:
+        return self._ask({"IsForDeployment": True, "WaitsForSizes": waits_for_sizes})
 
-    def _complete(self, answer: Any, hint: str, *, until_stored: bool) -> tuple[str, ...]:
+    def _ask(self, request: dict[str, Any]) -> Any:
+        return ask(self._client, self._project, "backup", request, gives_up=True, hint=self._hint)
+
+    def _complete(self, answer: Any, *, must_succeed: bool, until_stored: bool) -> tuple[str, ...]:
         """Returns the IDs of the backups that the managers' ``answer`` has begun, once the data is captured, or
-        stored if ``until_stored`` is set. Raises CliError with the reason if that fails.
+        stored if ``until_stored`` is set. Raises CliError with the reason if that fails, or if a backup that
+        ``must_succeed`` is incomplete.
         """
         client = self._client
         self._parts, begun = answer.get("Parts", []), answer.get("Operations", [])
         if awaited := answer.get("WaitsFor"):
             raise CliError(f"the {awaited_in_words(client, awaited)} {NO_PROGRESS}")
         with _cancelled_on_error(client, begun):
-            if self._is_required:
+            if must_succeed:
                 self._require_complete(answer)
             if begun:
-                emit(f"Backing up the data of {self._project}{hint}")
-            captured = _wait_until_captured(client, begun)
-        if until_stored:
-            for backup in captured:
-                _raise_if_failed(wait_ended(client, backup))
-        else:
+                emit(f"Backing up the data of {self._project}{self._hint}")
+            backups = _wait_for(client, begun, until_stored=until_stored)
+        if not until_stored:
             self._storing_ids = begun
         warn_last(_left_out_warnings(answer.get("LeftOut", [])))
         if self._is_required and (unscheduled := ", ".join(answer.get("Unscheduled", []))):
             warn_last([escaped(f"'rollback --data' will not work for data without a schedule: {unscheduled}")])
-        return tuple(backup_id for backup in captured for backup_id in backup["Result"].split())
+        return tuple(backup_id for backup in backups for backup_id in backup["Result"].split())
 
     def _require_complete(self, answer: Any) -> None:
-        """Raises CliError if the backup that the managers' ``answer`` describes leaves data out, or if it covers
-        nothing although the project has data.
+        """Raises CliError if the backup that the managers' ``answer`` describes leaves out data that it must have,
+        or if a required backup covers nothing although the project has data.
         """
-        if left_out := answer.get("LeftOut"):
-            causes = (f"{_volume_names(parts)}: {reason}" for reason, parts in _by_reason(left_out).items())
+        left_out = answer.get("LeftOut", [])
+        if missing := left_out if self._is_required else blocking_parts(left_out):
+            causes = (f"{_volume_names(parts)}: {reason}" for reason, parts in _by_reason(missing).items())
             raise CliError("; ".join(causes))
         if self._parts:
             return
         if answer.get("Operations"):
             raise CliError("the list of its volumes was lost in an election of the managers; try again")
         # The plan of a restore lists all data of the project, whether it has a schedule or not.
-        data = ask(self._client, self._project, "restore", {}, gives_up=True, plan="1")
-        if any(data.values()):
+        if self._is_required and any(
+            ask(self._client, self._project, "restore", {}, gives_up=True, plan="1").values()
+        ):
             raise CliError("no data of the project has a backup schedule")
+
+    def _refusal(self, cause: CliError) -> CliError:
+        return CliError(
+            escaped(
+                f"nothing was deployed, as the data cannot be backed up first: {str(cause).rstrip('.')}. "
+                f"To deploy without a backup, use {self._skip_option}"
+            )
+        )
 
     def _check_stored(self) -> None:
         try:
@@ -159,15 +186,6 @@ class DeploymentBackup:
     def _warn_not_made(self, reason: str) -> None:
         text = f"'rollback --data' will not work, as no backup was made before this deployment: {reason}"
         warn_last([_with_newest_backups(text, self._parts)])
-
-
-def _may_migrate_data(plan: ProjectPlan) -> bool:
-    """Returns whether the plan creates a service, gives a service a new image, or runs a job that has no schedule
-    of its own.
-    """
-    specs = [change.request.spec for change in plan.services.values()]
-    runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)
-    return runs_job or any(change.has_new_image for change in plan.services.values())
 
 
 @contextmanager
@@ -189,26 +207,26 @@ def _cancel(client: Client, operation_ids: list[str]) -> None:
             client.post(f"/pyswarm/operations/{operation_id}/cancel")
 
 
-def _refusal(cause: CliError) -> CliError:
-    return CliError(f"nothing was deployed, as the required backup cannot be made: {cause}")
-
-
-def _wait_until_captured(client: Client, operation_ids: list[str]) -> list[Any]:
-    """Shows the progress of the backup operations until they have captured their data, and returns them. Raises
-    CliError if an operation fails, or if the captures stall.
+def _wait_for(client: Client, operation_ids: list[str], *, until_stored: bool) -> list[Any]:
+    """Shows the progress of the backup operations until they have captured their data, or stored it if
+    ``until_stored`` is set, and returns them. Raises CliError if an operation fails, or if the operations stall.
     """
     timer, display = StallTimer(), Display(quiet=False)
     for found in polls(lambda: [operation(client, operation_id) for operation_id in operation_ids], POLL_S):
         for backup in found:
             _raise_if_failed(backup)
-        if not (capturing := [backup for backup in found if not backup["Result"]]):
+        running = [backup for backup in found if backup["State"] == "running"]
+        if not (awaited := [backup for backup in running if until_stored or not backup["Result"]]):
             break
-        if timer.has_stalled(capturing):
-            name = capturing[0].get("DisplayName", capturing[0]["Name"])
-            raise CliError(f"the backup of {name} {NO_PROGRESS} ({described(capturing[0])})")
-        display.set_passing("backup", described(capturing[0]))
-    if display.is_terminal:
-        display.settle("backup", "captured")
+        if timer.has_stalled(awaited):
+            name = awaited[0].get("DisplayName", awaited[0]["Name"])
+            raise CliError(f"the backup of {name} {NO_PROGRESS} ({described(awaited[0])})")
+        display.set_passing("backup", described(awaited[0]))
+    if found and display.is_terminal:
+        display.settle("backup", "stored" if until_stored else "captured")
+    if until_stored:
+        for backup in found:
+            warn(backup)
     return found
 
 
@@ -221,7 +239,9 @@ def _failure_of(backup: Any) -> str:
 
 def _raise_if_failed(backup: Any) -> None:
     if reason := _failure_of(backup):
-        raise CliError(reason)
+        # A gateway of the previous release names no causes.
+        is_too_large = ErrorCause.TOO_LARGE in backup.get("Causes", ())
+        raise _TooLarge(reason) if is_too_large else CliError(reason)
 
 
 def _by_reason(left_out: list[Any]) -> dict[str, list[Any]]:

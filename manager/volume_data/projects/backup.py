@@ -8,11 +8,14 @@ up`` takes before a deployment or after taking a project over from Docker Compos
    ended, from the volume's size limit, or, if no survey has a result yet, from the latest backup.
 2. It makes no large backup (``backups/large.py``), which would delay the deployment. It takes other changes of
    large data only after a survey that has just ended, unless the data has a schedule of its own.
-3. The other data does not wait for a slow survey. If there is no other data, the client is told to ask again.
+3. The other data waits for a slow survey only if the request says so. While the backup waits, or if there is no
+   other data, the client is told to ask again.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
@@ -50,6 +53,13 @@ class Measurements(NamedTuple):
     slow: Set[str]
 
 
+class _Omission(NamedTuple):
+    """Why a backup leaves out a volume, as a phrase for the user. The phrase is empty if the volume is taken."""
+
+    reason: str = ""
+    is_too_large: bool = False
+
+
 class _Candidate(NamedTuple):
     """A volume that a request for a project's backup covers, with its existing backups."""
 
@@ -83,19 +93,19 @@ def begin(
     ``waits_for`` says why.
     """
     view, candidates = tx.view, _candidates(tx.view, volumes, request)
-    reasons = {
+    omissions = {
         candidate.volume.id: _why_left_out(view, candidate, request, measurements) for candidate in candidates
     }
-    if awaited := _awaited(view, candidates, reasons, measurements):
+    skipped_ids = frozenset() if request.waits_for_sizes else measurements.slow
+    if awaited := _awaited(view, candidates, omissions, skipped_ids):
         parts = [data.with_newest_backup(view, candidate.volume) for candidate in candidates]
         return ProjectData(parts=tuple(parts), waits_for=awaited)
     parts, ready = [], []
     for candidate in candidates:
-        found = reasons[candidate.volume.id]
-        reason = _NOT_MEASURED if found is None else found
+        reason, is_too_large = omissions[candidate.volume.id] or _Omission(_NOT_MEASURED)
         if not reason and (op := steps.running_on(view, candidate.volume.id)) is not None:
             reason = f"the {with_display_names(view, steps.title(op))} is in progress"
-        parts.append(data.with_newest_backup(view, candidate.volume, reason))
+        parts.append(replace(data.with_newest_backup(view, candidate.volume, reason), is_too_large=is_too_large))
         if not reason:
             ready.append(candidate)
     about = OperationSpec(labels={STACK_LABEL: project}, is_for_deployment=request.is_for_deployment)
@@ -144,16 +154,14 @@ def _host_obstacle(view: View, volume: Volume) -> str:
     return ""
 
 
-def _stored_obstacle(view: View, candidate: _Candidate) -> str:
-    """Returns, as a phrase for the user, the reason why an automatic backup leaves out a volume whatever a new
-    survey would show, or an empty text.
-    """
+def _stored_obstacle(view: View, candidate: _Candidate) -> _Omission:
+    """Returns why an automatic backup leaves out a volume whatever a new survey would show."""
     volume = candidate.volume
     if candidate.is_default and (obstacle := large.stored_obstacle(view, volume)) is not None:
-        return large.reason(view, obstacle)
+        return _Omission(large.reason(view, obstacle), is_too_large=True)
     if volume.pending_large is not None and defaults.interval_s(view, volume, candidate.backups):
-        return _left_to_schedule(view)
-    return _OBSTACLES.get(defaults.obstacle_of(volume), "") if candidate.is_default else ""
+        return _Omission(_left_to_schedule(view), is_too_large=True)
+    return _Omission(_OBSTACLES.get(defaults.obstacle_of(volume), "") if candidate.is_default else "")
 
 
 def _left_to_schedule(view: View) -> str:
@@ -164,7 +172,7 @@ def _needs_survey(view: View, candidate: _Candidate) -> bool:
     """Returns whether a volume's size has to be measured to tell if an automatic backup of its project may take
     it.
     """
-    if _host_obstacle(view, candidate.volume) or _stored_obstacle(view, candidate):
+    if _host_obstacle(view, candidate.volume) or _stored_obstacle(view, candidate).reason:
         return False
     return not 0 < candidate.volume.settings.size_bytes <= large.threshold_bytes(view)
 
@@ -182,27 +190,29 @@ def _size_bytes(candidate: _Candidate, measurements: Measurements) -> int | None
 
 def _why_left_out(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
-) -> str | None:
-    """Returns why the requested backup of a project leaves out this volume because of its host, its size or an
-    obstacle to the default backup schedule, or else an empty text. Running operations on the volume are not
-    checked here. Returns None if the volume has to be measured first.
+) -> _Omission | None:
+    """Returns whether and why the requested backup of a project leaves out this volume because of its host, its
+    size or an obstacle to the default backup schedule. Running operations on the volume are not checked here.
+    Returns None if the volume has to be measured first.
     """
     volume = candidate.volume
-    if (reason := _host_obstacle(view, volume)) or not request.is_automatic:
-        return reason
-    if not _needs_survey(view, candidate):
-        return _stored_obstacle(view, candidate)
+    stored = _stored_obstacle(view, candidate) if request.is_automatic else _Omission()
+    if reason := _host_obstacle(view, volume):
+        return stored._replace(reason=reason)
+    if not request.is_automatic or not _needs_survey(view, candidate):
+        return stored
     size_bytes = _size_bytes(candidate, measurements)
     if size_bytes is None:
         return None
     if large.is_large(view, size_bytes):
-        return _why_large_is_left_out(
-            view, candidate, size_bytes, is_measured=volume.id in measurements.sizes_bytes
-        )
+        is_measured = volume.id in measurements.sizes_bytes
+        reason = _why_large_is_left_out(view, candidate, size_bytes, is_measured=is_measured)
+        return _Omission(reason, is_too_large=bool(reason))
     if volume.settings.backup_every_s:
-        return ""
+        return _Omission()
     previous = max(candidate.backups, key=lambda backup: backup.made_at, default=None)
-    return _OBSTACLES.get(defaults.size_obstacle(view, volume, Survey(size_bytes=size_bytes), previous), "")
+    obstacle = defaults.size_obstacle(view, volume, Survey(size_bytes=size_bytes), previous)
+    return _Omission(_OBSTACLES.get(obstacle, ""))
 
 
 def _why_large_is_left_out(view: View, candidate: _Candidate, size_bytes: int, *, is_measured: bool) -> str:
@@ -221,17 +231,18 @@ def _why_large_is_left_out(view: View, candidate: _Candidate, size_bytes: int, *
 
 
 def _awaited(
-    view: View, candidates: Sequence[_Candidate], reasons: Mapping[str, str | None], measurements: Measurements
+    view: View, candidates: Sequence[_Candidate], omissions: Mapping[str, _Omission | None], skipped_ids: Set[str]
 ) -> str:
     """Returns words for what has to end before a project's backup can start: a running backup, or the measuring of
-    some volumes. Empty if nothing does. ``reasons`` says by volume ID what ``_why_left_out`` does.
+    some volumes. Empty if nothing does. ``omissions`` says by volume ID what ``_why_left_out`` does. The
+    measuring of the volumes ``skipped_ids`` is awaited only if the backup has no other data.
     """
-    taken = [candidate.volume for candidate in candidates if reasons[candidate.volume.id] == ""]
+    taken = [candidate.volume for candidate in candidates if omissions[candidate.volume.id] == _Omission()]
     if running := data.running_backup(view, taken):
         return running
-    unmeasured = [candidate.volume for candidate in candidates if reasons[candidate.volume.id] is None]
+    unmeasured = [candidate.volume for candidate in candidates if omissions[candidate.volume.id] is None]
     if taken:
-        unmeasured = [volume for volume in unmeasured if volume.id not in measurements.slow]
+        unmeasured = [volume for volume in unmeasured if volume.id not in skipped_ids]
     if unmeasured:
         return f"measuring of {abridged([data.in_words(view, volume) for volume in unmeasured], _MAX_NAMED)}"
     return ""

@@ -385,8 +385,8 @@ def _after_capture(tx: Transaction, op: Operation, data: _Data, result: BackupSe
     operation.
     """
     if result.errors:
-        _leave_to_large_backups(tx, data, result)
-        return _failed_for(op, replace(data, noted_causes=result.noted_causes), result.errors)
+        too_large = dict.fromkeys(_leave_to_large_backups(tx, data, result), (ErrorCause.TOO_LARGE,))
+        return _failed_for(op, replace(data, noted_causes=result.noted_causes | too_large), result.errors)
     ids = []
     for member in data.members:
         is_unchanged = member.spec.name in result.unchanged

@@ -157,10 +157,10 @@ async def test_a_registry_that_does_not_answer_is_named(
     monkeypatch.setattr(
         ImageResolver, "_look_up", lambda _self, image, _auth: answers.get(image, FailedLookup("down"))
     )
-    swarm.write({"web": service(pull_policy="missing"), "local": service("local")})
+    swarm.write({"web": service(pull_policy="daily"), "local": service("local", pull_policy="daily")})
     await swarm.compose("up", "-d")
     answers.clear()
-    output = await swarm.compose("up", "-d", "--pull", "always")
+    output = await swarm.compose("up", "-d")
     assert "WARNING: image web:latest could not be accessed on a registry" in output
     assert "local:latest" not in output
 

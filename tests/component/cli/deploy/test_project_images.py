@@ -79,7 +79,13 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Project
     def with_registry(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
         if path == "/pyswarm/images":
             images = [
-                {"Id": HOST_IMAGE_ID, "RepoTags": [tag], "RepoDigests": made.host_digests, "Created": build, "Pyswarm": {"Key": str(build)}}
+                {
+                    "Id": HOST_IMAGE_ID,
+                    "RepoTags": [tag],
+                    "RepoDigests": made.host_digests,
+                    "Created": build,
+                    "Pyswarm": {"Key": str(build)},
+                }
                 for tag, build in made.host_images.items()
             ]
             return {"Images": images, "Warnings": []}

@@ -83,7 +83,8 @@ def test_the_pulled_image_stays_without_a_build(world: World, registry: dict[str
     registry["web:1"] = SECOND
     assert "Nothing to change" in up(world, "--no-build")
     registry.clear()
-    assert "could not be accessed on a registry" in up(world, "--no-build", "--pull", "always")
+    outcome = world.pyswarm("compose", "up", "-d", "--no-build", "--pull", "always")
+    assert (outcome.is_ok, "cannot pull web:1" in outcome.output) == (False, True)
     assert images(world) == {f"web:1@{FIRST}"}
 
 

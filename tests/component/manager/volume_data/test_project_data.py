@@ -17,7 +17,7 @@ from support.simulated.host import Data, Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.history.record import Recorder
-from pyswarm.cli.deploy.project_data import stalls
+from pyswarm.cli.deploy.project_data import capture, stalls
 from pyswarm.cli.shared.errors import ReportedError
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types import User, timestamp
@@ -313,13 +313,113 @@ def test_nothing_is_deployed_without_a_required_backup(world: World, job: str) -
     write(world, 1)
     command = ("compose", "up", "-d", "--force-recreate", "--require-backup")
     spec = world.store.view.services.find("app_web").spec
-    with slow(CREATE_BACKUP_SET.name, total_bytes=0), failing(job, "app_"):
+    with slow(CREATE_BACKUP_SET.name, total_bytes=10**9), failing(job, "app_"):
         outcome = world.pyswarm(*command)
     assert (outcome.is_ok, "the disk is full" in outcome.output) == (False, True)
+    assert outcome.output.endswith("use --no-backup instead of --require-backup")
     assert world.store.view.services.find("app_web").spec == spec
     write(world, 2)
     ok(world, *command)
     assert {backup.spec.name for backup in backups(world)} == set(NAMES)
+
+
+JOB = {"deploy": {"mode": "replicated-job"}}
+
+
+def require_stop(world: World, reason: str) -> None:
+    """Adds a job to the project, and checks that ``up`` fails for the ``reason`` and changes nothing."""
+    specs = [service.spec for service in world.store.view.services.values()]
+    with pytest.raises(AssertionError, match=rf"nothing was deployed.*{reason}.*use --no-backup"):
+        up(world, **JOB)
+    assert [service.spec for service in world.store.view.services.values()] == specs
+    assert len(history_of(world.store.view, "app")) == 1
+
+
+@pytest.mark.parametrize("job", ["backup_capture", "backup_create_set"])
+def test_no_job_runs_if_the_backup_of_one_volume_fails(world: World, job: str) -> None:
+    up(world)
+    write(world, 1)
+    with slow(CREATE_BACKUP_SET.name, total_bytes=10**9), failing(job, "app_files"):
+        require_stop(world, "the disk is full")
+        up(world, "--no-backup", **JOB)
+    assert world.store.view.services.find("app_web").spec.mode.is_job
+
+
+@pytest.mark.parametrize("action", [CAPTURE_VOLUMES.name, CREATE_BACKUP_SET.name])
+def test_no_job_runs_if_the_backup_stalls(world: World, action: str) -> None:
+    up(world)
+    write(world, 1)
+    with slow(action, total_bytes=0):
+        require_stop(world, "has reported no progress")
+
+
+def test_no_job_runs_while_a_host_with_data_is_down(world: World) -> None:
+    up(world)
+    write(world, 1)
+    world.run(world.lose(host_of(world, "app_files")))
+    world.wait(30)
+    require_stop(world, "app_files: its host is down")
+
+
+def test_no_job_runs_if_an_election_has_lost_the_list_of_the_volumes(world: World) -> None:
+    up(world)
+    write(world, 1)
+    ask = capture.ask
+    with mock.patch.object(
+        capture, "ask", lambda *args, **options: {"Operations": ask(*args, **options)["Operations"]}
+    ):
+        require_stop(world, "lost in an election")
+
+
+def test_ctrl_c_while_the_backup_is_stored_deploys_nothing_and_cancels_it(world: World) -> None:
+    def interrupt_once_captured(_timer: stalls.StallTimer, operations: list[Any]) -> bool:
+        if all(operation["Result"] for operation in operations):
+            raise KeyboardInterrupt
+        return False
+
+    up(world)
+    write(world, 1)
+    with (
+        slow(CREATE_BACKUP_SET.name, total_bytes=10**9),
+        mock.patch.object(stalls.StallTimer, "has_stalled", interrupt_once_captured),
+        pytest.raises(AssertionError, match="Aborted"),
+    ):
+        up(world, **JOB)
+    world.wait(90)
+    assert (world.store.view.services.find("app_web").spec.mode.is_job, backups(world)) == (False, [])
+
+
+@pytest.mark.parametrize("labels", [{"pyswarm.backup-every": "0"}, {"pyswarm.cache": "true"}])
+def test_data_without_a_schedule_stops_no_job(world: World, labels: dict[str, str]) -> None:
+    ok(world, "swarm", "update", "--volume-backup-every", "1h")
+    up(world, labels=labels)
+    write(world, 1)
+    with failing("backup_capture", "app_"):
+        up(world, labels=labels, **JOB)
+    assert world.store.view.services.find("app_web").spec.mode.is_job
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_database_gets_no_new_image_without_a_backup_and_a_rollback_needs_none(
+    world: World, is_down: bool
+) -> None:
+    def deploy(image: str) -> Any:
+        service = {"image": image, "pull_policy": "never", "volumes": ["data:/var/lib/mysql"]}
+        world.write_project({"db": service}, {"data": {"labels": HOURLY}})
+        outcome = world.pyswarm("compose", "up")
+        world.wait(5)
+        return outcome
+
+    assert deploy("db:1").is_ok
+    assert deploy("db:2").is_ok
+    host_of(world, "app_data").volumes["app_data"].data = (1,)
+    if is_down:
+        ok(world, "compose", "down")
+    with failing("backup_capture", "app_"):
+        outcome = deploy("db:3")
+        assert (outcome.is_ok, "nothing was deployed" in outcome.output) == (False, True)
+        ok(world, "compose", "rollback", "1")
+    assert world.store.view.services.find("app_db").spec.image == "db:1"
 
 
 def test_a_required_backup_needs_a_schedule(world: World) -> None:

@@ -196,8 +196,15 @@ def test_nothing_is_deployed_without_a_backup_or_for_another_update(shop: Shop) 
     (volume,) = shop.world.store.view.volumes.values()
     shop.world.run(shop.world.lose(shop.world.host(volume.node_id)))
     shop.world.wait(30)
-    assert re.search(r"required backup cannot be made: .*its host is down", shop.run(command, is_ok=False))
+    assert re.search(r"cannot be backed up first: .*its host is down.*--no-backup", shop.run(command, is_ok=False))
     assert shop.image("web") == shop.old
+
+
+def test_an_update_can_skip_its_backup(shop: Shop) -> None:
+    shop.deploy()
+    command, backups = shop.rehearse(), len(shop.world.store.view.backups)
+    shop.run(f"{command} --no-backup")
+    assert (shop.image("web"), len(shop.world.store.view.backups)) == (shop.new, backups)
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ def up(
     labels: dict[str, str] | None = None,
     has_database: bool = True,
     is_one_task: bool = True,
+    has_job: bool = False,
 ) -> str:
     """Deploys the libraries and a database on one host. ``labels`` are those of the libraries that are volumes."""
     mounts = [f"{name.removeprefix('app_')}:/media/{number}" for number, name in enumerate(libraries)]
@@ -56,6 +57,8 @@ def up(
         services = {"app": {**common, "volumes": mounts + database}}
     else:
         services = {"app": {**common, "volumes": mounts}, "db": {**common, "volumes": database}}
+    if has_job:
+        services["migrate"] = {**common, "deploy": {"mode": "replicated-job"}}
     world.write_project(services, {"db": {}, "media": {"labels": labels or {}}})
     output = run(world, "compose up -d")
     world.wait(5)
@@ -159,6 +162,31 @@ def test_a_deployment_leaves_out_a_library_that_was_filled_after_its_last_backup
     warning = up(world, library, image="app:2").splitlines()[-3]
     assert "'rollback --data' will not work for" in warning
     assert "it is larger than 20 GB" in warning
+    assert {backup.spec.name for backup in backups(world) if backup.is_for_deployment} == {DATABASE}
+
+
+@pytest.mark.parametrize(
+    ("survey_s", "wait_s"), [(20, 0), (0, HOUR_S + FIRST_BACKUP_WITHIN_S)], ids=["new", "known"]
+)
+def test_a_library_stops_no_job(world: World, survey_s: float, wait_s: float) -> None:
+    run(world, "swarm update --volume-backup-every 1h")
+    up(world, PATH)
+    fill(world, PATH, survey_s=survey_s)
+    world.wait(wait_s)
+    directory(world, DATABASE).data = (2,)
+    assert "it is larger than 20 GB" in up(world, PATH, has_job=True)
+    assert {backup.spec.name for backup in backups(world) if backup.is_for_deployment} == {DATABASE}
+
+
+def test_a_library_that_its_host_refuses_for_its_many_new_files_stops_no_job(world: World) -> None:
+    run(world, "swarm update --volume-backup-every 1h --large-backups hosts")
+    up(world, VOLUME)
+    fill(world, VOLUME)
+    world.wait(2 * FIRST_BACKUP_WITHIN_S)
+    directory(world, DATABASE).data = directory(world, VOLUME).data = (2,)
+    directory(world, VOLUME).backed_up_bytes.clear()
+    output = up(world, VOLUME, has_job=True)
+    assert (output.count("Backing up"), "its schedule backs it up in the background" in output) == (2, True)
     assert {backup.spec.name for backup in backups(world) if backup.is_for_deployment} == {DATABASE}
 
 
