@@ -43,7 +43,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_has_database_data",
         " or of_source(volumes, mount.source)",
         "",
-        f"{_PROJECT}::test_a_database_gets_no_new_image_without_a_backup_and_a_rollback_needs_none",
+        f"{_PROJECT}::test_a_failed_backup_stops_a_new_database_image_but_no_rollback",
     ),
     safeguard(
         "unmeasured-data-backed-up",

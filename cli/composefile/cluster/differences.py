@@ -148,10 +148,10 @@ DIFFERENCES: dict[str, Difference] = {
         "pin the image to a digest to keep one version",
     ),
     "failed-pull": Difference(
-        "`up --pull always` or a `pull_policy` asks for a pull, but the registry does not answer or lacks the "
-        "tag, or it refuses a `pull_policy`'s pull. `up` prints a warning with the reason",
+        "A `pull_policy` with an interval asks for a pull, but the registry does not answer, refuses, or lacks "
+        "the tag. `up` prints a warning with the reason",
         "keeps its image, and up does not fail",
-        "to get an error instead, run compose pull before up",
+        "to get an error instead, use pull_policy: always",
         affects=_without_notice,
     ),
     "engine-tag": Difference(

@@ -321,7 +321,7 @@ class Planner:
         require_known_end(plan.before, self.replaced_databases(plan))
 
     def may_change_data(self, plan: ProjectPlan, renames: Iterable[Rename]) -> bool:
-        """Returns whether the plan must not be applied after a failed backup, by the rules of ``data_changes.py``."""
+        """Returns whether the plan may change data, by the rules of ``data_changes.py``."""
         former_names = {rename.new: rename.old for rename in renames}
         changed = [
             ChangedService(change.request.spec, change.has_new_image, former_names.get(name, ""))

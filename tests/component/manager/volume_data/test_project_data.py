@@ -400,9 +400,7 @@ def test_data_without_a_schedule_stops_no_job(world: World, labels: dict[str, st
 
 
 @pytest.mark.parametrize("is_down", [False, True])
-def test_a_database_gets_no_new_image_without_a_backup_and_a_rollback_needs_none(
-    world: World, is_down: bool
-) -> None:
+def test_a_failed_backup_stops_a_new_database_image_but_no_rollback(world: World, is_down: bool) -> None:
     def deploy(image: str) -> Any:
         service = {"image": image, "pull_policy": "never", "volumes": ["data:/var/lib/mysql"]}
         world.write_project({"db": service}, {"data": {"labels": HOURLY}})
