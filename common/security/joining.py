@@ -27,6 +27,8 @@ class RootReply(msgspec.Struct, frozen=True):
     #: The certificates which prove that those roots have replaced earlier ones (``common.security.roots``).
     successors: tuple[str, ...] = ()
     cluster_id: str = ""
+    #: The newest format that the manager's release reads. Releases up to 0.9 do not send it.
+    reads: int = 0
 
 
 class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -4,6 +4,7 @@
   attempt.
 - Only the root certificate whose digest is in the token is trusted, and roots that have provably replaced it.
 - The token is sent only over a connection that was verified against these roots.
+- A swarm with a manager older than the previous release is refused (``older_managers``).
 - The node's private key is created on this host, and never leaves it.
 - Without ``--advertise-addr``, a host with several addresses usually advertises the address from which it reaches
   the managers. ``daemon.addresses.leading_to_managers`` has the exceptions, such as NAT.
@@ -14,6 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.nodes.control import JoinOptions
 from pyswarm.common.security.csr import new_key_and_request
@@ -27,6 +29,7 @@ from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.addresses import DEFAULT_PORT, addrs_for_joining, choose_manager_addrs, host_addresses
 from pyswarm.daemon.certificates.join_port import JoinPort, join_endpoint, trusted_roots
+from pyswarm.daemon.membership.older_managers import refuse_older_managers
 from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.overlay.api import own_addrs
 
@@ -106,7 +109,7 @@ async def join_cluster(
         local_addrs=tuple(sorted(own_addrs())),
     )
 
-    async def ask_for_certificate(join_port: JoinPort) -> CertificateReply:
+    async def ask_for_certificate(join_port: JoinPort) -> JoinResult:
         root = await join_port.root()
         # Only the certificate with the token's digest is believed, whatever else the answer has.
         known = [cert for cert in roots_in(root.root_ca_pem.encode()) if digest_of(cert) == digest]
@@ -117,10 +120,14 @@ async def join_cluster(
             )
         check_data_path_port(root.data_path_port)
         trusted = trusted_roots(root, known)
-        return await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, root.cluster_id)
+        reply = await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, root.cluster_id)
+        identity = TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem)
+        if root.reads < previous_release.FORMAT:
+            addrs = {manager_endpoint(join_port.shown), *(manager.addr for manager in reply.managers)}
+            await refuse_older_managers(identity, addrs)
+        return JoinResult(reply, identity)
 
-    reply = await _ask_managers_in_turn(remote_addrs, ask_for_certificate)
-    return JoinResult(reply, TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem))
+    return await _ask_managers_in_turn(remote_addrs, ask_for_certificate)
 
 
 async def _ask_managers_in_turn(remote_addrs: Sequence[str], ask: Callable[[JoinPort], Awaitable[T]]) -> T:

@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
@@ -179,6 +180,7 @@ class JoinServer:
             roots_pem=identity.ca_pem.decode(),
             successors=tuple(pem.decode() for pem in cluster.successors),
             cluster_id=cluster.id,
+            reads=NEWEST_FORMAT,
         )
         return _reply(reply)
 
