@@ -12,6 +12,8 @@ from pyswarm.common.version import VERSION
 #: The paths that a daemon of any release is asked for. ``swarm upgrade`` needs them to name the hosts that are too
 #: old, also in a swarm that is locked.
 _PATHS_OF_ALL_RELEASES = ("/_ping", "/version", "/info", "/nodes", "/swarm", "/swarm/unlockkey", "/swarm/unlock")
+#: The requests for a single node pass too, so that a host that is gone can be demoted and removed beforehand.
+_NODE_PREFIX = "/nodes/"
 
 
 def version_numbers(version: str) -> tuple[int, ...]:
@@ -24,7 +26,8 @@ def require_supported_daemon(server: str, host: str, path: str) -> None:
     ``Server`` header, such as ``pyswarm/0.5.0 (linux)``.
     """
     found = re.match(r"pyswarm/(\d+\.\d+)", server)
-    if found is None or path in _PATHS_OF_ALL_RELEASES or VERSION.startswith(f"{found[1]}."):
+    is_for_all_releases = path in _PATHS_OF_ALL_RELEASES or path.startswith(_NODE_PREFIX)
+    if found is None or is_for_all_releases or VERSION.startswith(f"{found[1]}."):
         return
     # Imported here, as commands start faster without the swarm's types.
     from pyswarm.common.compatibility import previous_release

@@ -154,6 +154,13 @@ def test_an_older_daemon_is_asked_only_for_its_nodes(engine: PlainEngine, releas
     assert engine.changes == []
 
 
+def test_a_lost_node_can_be_demoted_and_removed_on_an_older_daemon(engine: PlainEngine) -> None:
+    engine.server = "pyswarm/0.5.0 (linux)"
+    Client(engine.host).post("/nodes/h3/update", {})
+    Client(engine.host).delete("/nodes/h3")
+    assert engine.changes == [("POST", "/v1.41/nodes/h3/update"), ("DELETE", "/v1.41/nodes/h3")]
+
+
 @pytest.mark.parametrize("release", ["0.9", "0.10", "0.11", "1.0"])
 def test_the_previous_release_and_later_releases_are_sent_changes(engine: PlainEngine, release: str) -> None:
     engine.server = f"pyswarm/{release}.0 (linux)"
