@@ -17,7 +17,6 @@ from cryptography.hazmat.primitives.serialization import (
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.roots import certificates_in, extension_of, id_of_key, key_id
-from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import abridged, excerpt
 
 #: A chain and its key have to fit into one command of haproxy's runtime API.
@@ -46,10 +45,8 @@ def read_own_certificate(data: bytes, names: Iterable[str]) -> OwnCertificate:
     does not cover all ``names``. An expired certificate is accepted. The message is meant to follow the words "the
     secret", and has nothing of the key.
     """
-    try:
-        text = text_of(data, errors="ignore")
-    except UnicodeDecodeError as exc:
-        raise InvalidArgument("is neither UTF-8 nor UTF-16") from exc
+    # PEM is ASCII, so without its zero bytes UTF-16 reads the same. A secret may join files of both encodings.
+    text = data.replace(b"\0", b"").decode("ascii", errors="ignore")
     if "ENCRYPTED" in text:
         raise InvalidArgument("has an encrypted key: remove its passphrase with openssl pkey")
     blocks = [(kind, _block(kind, body)) for kind, body in _BLOCK.findall(text)]

@@ -67,9 +67,13 @@ def _file_system(text: str) -> str:
 
 
 def _seconds(text: str) -> float:
-    """Parses a duration, such as ``90m`` or ``7d``, into seconds. Returns -1 for any other text."""
+    """Parses a duration as Docker writes it, or a number of days such as ``7d``, into seconds. Returns -1 for any
+    other text.
+    """
+    # Services store these texts, and a leader of the previous release cannot parse ``1w`` or ``1d12h``.
+    is_in_days = re.fullmatch(r"[0-9]{1,4}d", text)
     try:
-        return parse_duration(in_go_units(text)) / 10**9
+        return parse_duration(in_go_units(text) if is_in_days else text) / 10**9
     except ValueError:
         return -1
 

@@ -34,6 +34,10 @@ def with_intermediate(key: Key) -> bytes:
         lambda: key_pem(KEY) + CA + LEAF + CA,
         lambda: "Bag Attributes: é\n".encode() + BUNDLE.replace(b"\n", b"\r\n"),
         lambda: BUNDLE.decode().encode("utf-16"),
+        lambda: BUNDLE.decode().encode("utf-16") + b"\n",
+        lambda: BUNDLE.decode().encode("utf-16-le"),
+        lambda: (LEAF + CA).decode().encode("utf-16") + key_pem(KEY),
+        lambda: LEAF + CA + key_pem(KEY).decode().encode("utf-16"),
         lambda: BUNDLE.replace(b"\n", b" "),
     ],
 )

@@ -106,6 +106,13 @@ def test_invalid_retention_is_refused(text: str) -> None:
         parse_keep(text)
 
 
+@pytest.mark.parametrize("interval", ["1w", "1d12h", "1.5d"])
+def test_an_interval_that_the_previous_release_cannot_parse_is_refused(interval: str) -> None:
+    with pytest.raises(InvalidArgument, match="backup-every"):
+        with_options(VolumeSettings(), {"backup-every": interval})
+    assert with_options(VolumeSettings(), {"backup-every": "7d"}).backup_every_s == 7 * 24 * 3600
+
+
 def test_a_schedule_that_pauses_needs_consent() -> None:
     for present in (VolumeSettings(), VolumeSettings(size_bytes=2**30, file_system="xfs")):
         settings = with_options(present, {"backup-every": "1d"})
