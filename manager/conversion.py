@@ -3,10 +3,13 @@
 - Every leader converts before its loops start, as a swarm may have been restored from a backup of any release.
 - A conversion is an ordinary change of the store, so all managers keep equal states.
 - A conversion writes only what the previous release reads, and never restarts a task.
-- An object that cannot be converted harms no other object. If any fails, or the conversions take long, the loops
+- The loops never start before the recovery key and the records of volumes are converted. A set-aside copy without
+  its mark would count as current, and a task could start on its outdated data.
+- The loops can do without the causes for a while. If an object fails, or adding the causes takes long, the loops
   start all the same, and the rest is converted while they run.
 
-To add a conversion, write a function that returns an object in today's form, and add it to ``_CONVERSIONS``.
+To add a conversion, write a function that returns an object in today's form, and add it to ``_NEEDED_BY_LOOPS`` or
+``_CAUSES``.
 """
 
 import asyncio
@@ -34,7 +37,7 @@ from pyswarm.manager.resources.volume_records.states import set_aside_of
 
 log = get_logger("conversion")
 
-#: For how long the leader's loops wait for the conversions. No node has a session meanwhile.
+#: For how long the leader's loops wait for the causes. No node has a session meanwhile.
 WAIT_S = 10.0
 
 #: Returns an object in today's form. An object that has that form already is returned as the same instance.
@@ -65,9 +68,9 @@ def _has_marks_in_names(view: View) -> bool:
     return view.cluster is not None and not view.cluster.has_marked_copies
 
 
-def _note_returned_data(tx: Transaction, volume: FailedObject) -> bool:
+def _note_returned_data(tx: Transaction, volume_id: str) -> bool:
     """Stores that unsent data has returned, which releases up to 0.6 have kept only in the last replacement."""
-    if (record := tx.view.volumes.get(volume.id)) is not None and (source_uid := restored_uid(tx.view, record)):
+    if (record := tx.view.volumes.get(volume_id)) is not None and (source_uid := restored_uid(tx.view, record)):
         note_returned(tx, record.id, source_uid)
     return True
 
@@ -77,11 +80,14 @@ def _end_marks_in_names(tx: Transaction) -> None:
         tx.update(replace(tx.view.cluster, has_marked_copies=True))
 
 
-#: Each conversion with the kind of its objects. Tasks come last, because a swarm can have very many.
-_CONVERSIONS: tuple[tuple[str, Convert], ...] = (
+#: Each conversion with the kind of its objects.
+_NEEDED_BY_LOOPS: tuple[tuple[str, Convert], ...] = (
     ("cluster", _with_recovery_key),
     ("volume", _with_mark),
     ("volume", with_provenance),
+)
+#: Tasks come last, because a swarm can have very many.
+_CAUSES: tuple[tuple[str, Convert], ...] = (
     ("cluster", lambda _view, cluster: old_causes.of_cluster(cluster)),
     ("volume", lambda _view, volume: old_causes.of_volume(volume)),
     ("operation", lambda _view, op: old_causes.of_operation(op)),
@@ -109,11 +115,14 @@ class Conversion:
         self._is_done = False
 
     async def before_loops(self) -> None:
-        """Converts for at most ``WAIT_S``. It raises no error, and leaves to ``run`` what it has not converted."""
+        """Converts what the loops need, and raises any error of that. Then it adds causes for at most ``WAIT_S``,
+        and leaves the rest to ``run``.
+        """
         self._is_done = False
+        await self._convert_for_loops()
         try:
             async with asyncio.timeout(WAIT_S):
-                await self._convert_all()
+                await self._add_causes()
         except Exception as exc:  # noqa: BLE001 - ``run`` meets a lasting error again, and is supervised
             log.warning("converting the rest of the stored data in the background", reason=repr(exc))
 
@@ -121,14 +130,24 @@ class Conversion:
         """Converts what ``before_loops`` has left, until nothing is left. Then it waits until it is cancelled."""
         while not self._is_done:
             await self._clock.sleep(max(self._retries.next_in_s() or 0.0, 0.0))
-            await self._convert_all()
+            await self._add_causes()
         await asyncio.Event().wait()
 
-    async def _convert_all(self) -> None:
+    async def _convert_for_loops(self) -> None:
+        store = self._store
+        for kind, convert in _NEEDED_BY_LOOPS:
+            objects = store.view.tables[kind].values()
+            found = [FailedObject(kind, obj.id) for obj in objects if convert(store.view, obj) is not obj]
+            await store.update_each(found, partial(_store_converted, convert), reason="conversion")
+        if _has_marks_in_names(store.view):
+            replaced = [volume.id for volume in store.view.volumes.values() if volume.replacement is not None]
+            await store.update_each(replaced, _note_returned_data, reason="conversion")
+            await store.update(_end_marks_in_names, reason="conversion")
+
+    async def _add_causes(self) -> None:
         with self._retries.round():
-            for kind, convert in _CONVERSIONS:
+            for kind, convert in _CAUSES:
                 await self._update(await self._find(kind, convert), partial(_store_converted, convert))
-            await self._finish_marks()
         self._is_done = not self._retries.is_failing
 
     async def _find(self, kind: str, convert: Convert) -> list[FailedObject]:
@@ -140,15 +159,6 @@ class Conversion:
                     found.append(key)
             await slices.pause()
         return found
-
-    async def _finish_marks(self) -> None:
-        """Completes the marks of copies. Unless a volume has failed, it then records that names mean nothing."""
-        if not _has_marks_in_names(self._store.view):
-            return
-        records = {FailedObject("volume", volume.id): volume for volume in self._store.view.volumes.values()}
-        await self._update([key for key in records if records[key].replacement is not None], _note_returned_data)
-        if not any(map(self._retries.has_failed, records)):
-            await self._store.update(_end_marks_in_names, reason="conversion")
 
     async def _update(
         self, objects: list[FailedObject], change: Callable[[Transaction, FailedObject], bool]

@@ -1,8 +1,9 @@
-"""A leader converts what earlier releases have stored, and no conversion keeps its loops from starting."""
+"""A leader converts what earlier releases have stored, and its loops wait only for what they need."""
 
 import asyncio
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -17,7 +18,8 @@ from support.whole_manager import whole_manager
 
 from pyswarm.agent.tasks.db import PutTask, TaskDB, TaskJournal, TaskRecord
 from pyswarm.common.backups.swarm_file import decode_backup
-from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility import old_causes, previous_release
+from pyswarm.common.compatibility.old_causes import of_task
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.encrypted_backup import decrypt_backup
 from pyswarm.common.types import Cluster, Node, Task, TaskState, TaskStatus, Volume, VolumeSpec
@@ -89,52 +91,79 @@ async def test_more_tasks_than_fit_one_transaction_get_their_causes() -> None:
     assert all(task.status.is_paused and task.updated_at == task.created_at for task in store.view.tasks.values())
 
 
-@pytest.mark.usefixtures("failures")
-async def test_an_object_that_fails_holds_up_nothing_and_is_converted_later(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_the_loops_do_not_start_before_every_copy_has_its_mark(monkeypatch: pytest.MonkeyPatch) -> None:
     def failing(name: str) -> SetAside | None:
-        if name == "bad-unsent":
-            raise ValueError(name)
-        return mark_in_name(name)
+        raise ValueError(name)
+
+    async def slowly(*args: Any, **options: Any) -> object:
+        await asyncio.sleep(0.01)
+        return await update(*args, **options)
 
     clock = VirtualClock()
     store, _ = local_store(clock)
-    bad, good = old_copy("bad-unsent"), old_copy("good-unsent")
+    copy, update = old_copy("data-unsent"), store.update
     await add(store, Cluster(id="c"), Node(id="n"))
-    await add(store, bad, good, Task(id="t", node_id="n", status=PAUSED))
+    await add(store, copy)
     converting = Conversion(store, clock)
     with monkeypatch.context() as patch:
         patch.setattr(conversion, "mark_in_name", failing)
+        with pytest.raises(ValueError, match="data-unsent"):
+            await converting.before_loops()
+    assert not cluster_of(store).has_marked_copies
+
+    monkeypatch.setattr(conversion, "WAIT_S", 0)
+    monkeypatch.setattr(store, "update", slowly)
+    await converting.before_loops()
+    assert store.view.volumes.find(copy.id).set_aside == mark_in_name("data-unsent")
+    assert cluster_of(store).has_marked_copies
+    assert cluster_of(store).backup_stores.recovery_key
+
+
+@pytest.mark.usefixtures("failures")
+async def test_an_object_whose_causes_fail_holds_up_nothing_and_is_converted_later(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def failing(task: Task) -> Task:
+        if task.id == "bad":
+            raise ValueError(task.id)
+        return of_task(task)
+
+    clock = VirtualClock()
+    store, _ = local_store(clock)
+    await add(store, Cluster(id="c"), Node(id="n"))
+    await add(store, *(Task(id=name, node_id="n", status=PAUSED) for name in ("bad", "good")))
+    converting = Conversion(store, clock)
+    with monkeypatch.context() as patch:
+        patch.setattr(old_causes, "of_task", failing)
         await converting.before_loops()
-    assert [store.view.volumes.find(volume.id).set_aside is None for volume in (bad, good)] == [True, False]
-    assert store.view.tasks.find("t").status.is_paused
+    assert [store.view.tasks.find(name).status.is_paused for name in ("bad", "good")] == [False, True]
 
     running = asyncio.create_task(converting.run())
     await clock.advance(60)
     running.cancel()
-    assert store.view.volumes.find(bad.id).set_aside == mark_in_name("bad-unsent")
-    assert cluster_of(store).has_marked_copies
+    assert store.view.tasks.find("bad").status.is_paused
 
 
-async def test_the_loops_do_not_wait_for_a_long_conversion(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_loops_do_not_wait_long_for_the_causes(monkeypatch: pytest.MonkeyPatch) -> None:
     async def stalled(*_args: object, **_options: object) -> None:
         await asyncio.Event().wait()
 
     clock = VirtualClock()
     store, _ = local_store(clock)
-    await add(store, Cluster(id="c"))
+    await add(store, Cluster(id="c"), Node(id="n"))
     converting = Conversion(store, clock)
+    await converting.before_loops()
+    await add(store, Task(id="t", node_id="n", status=PAUSED))
     with monkeypatch.context() as patch:
         patch.setattr(conversion, "WAIT_S", 0.01)
         patch.setattr(store, "update", stalled)
         await asyncio.wait_for(converting.before_loops(), 5)
-    assert not cluster_of(store).backup_stores.recovery_key
+    assert not store.view.tasks.find("t").status.is_paused
 
     running = asyncio.create_task(converting.run())
     await clock.advance(1)
     running.cancel()
-    assert cluster_of(store).backup_stores.recovery_key
+    assert store.view.tasks.find("t").status.is_paused
 
 
 async def test_an_agent_adds_the_causes_when_it_opens_its_task_database(tmp_path: Path) -> None:
