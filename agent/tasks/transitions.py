@@ -358,7 +358,7 @@ def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> 
 
 def exited(status: TaskStatus, now: datetime) -> TaskStatus:
     """Returns the status of a task whose process has ended, although the engine has not reported that. A running
-    task is marked unhealthy, for which managers of every release take it out of load balancing.
+    task is marked unhealthy, for which the managers take it out of load balancing.
     """
     if status.unhealthy or status.state is not TaskState.RUNNING:
         return status

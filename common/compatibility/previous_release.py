@@ -10,9 +10,10 @@ Whatever this release adds passes one gate, the format ``NEW_FORMAT``:
 - A new behaviour of agents is asked only of a node for which ``runs_this_release`` returns True.
 
 The next release deletes these marks and questions. See docs/design/raft.md, "Managers of two releases".
-It also deletes ``overlay/etcd/previous_values.py``, which reads what a leader of the previous release writes, and
-the fields that only that release reads: ``keeps_groups``, ``keeps_any_spelling``, ``needs_upgrade`` and
-``reports_pause``.
+It also deletes ``overlay/etcd/previous_values.py``, which reads what a leader of the previous release writes;
+``daemon/membership/older_managers.py``, as every later manager says its format in ``RootReply.reads``;
+the job ``VERIFY_BACKUP`` in ``proto/jobs.py``, which only such a leader orders; and the fields that only that
+release reads: ``keeps_groups``, ``keeps_any_spelling``, ``needs_upgrade`` and ``reports_pause``.
 """
 
 from collections.abc import Mapping, Sequence

@@ -16,6 +16,7 @@ from yarl import URL
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import VolumeClaim, VolumeInfo, VolumePrune
+from pyswarm.common.types.copies import CopyState
 from pyswarm.common.types.volume import ANONYMOUS_LABEL
 
 
@@ -45,6 +46,7 @@ class Api:
                 scope="local",
                 mountpoint=f"/var/lib/docker/volumes/{name}/_data",
                 created_at="2026-05-01T12:00:00Z",
+                state=CopyState.CURRENT if fields.get("claims") else CopyState.UNMANAGED,
                 **fields,
             )
         )

@@ -6,36 +6,20 @@ from pyswarm.proto import jobs, queries
 from pyswarm.proto.queries import Query, decode_body, encode_body
 
 QUERIES = [value for value in vars(queries).values() if isinstance(value, Query)]
+RELEASED_QUERIES = """
+bind.inspect container.listeners container.signal engine.link exec.signal image.architectures image.digest
+image.fetch image.find image.give image.inventory image.list image.prune image.push image.remove image.save
+image.volumes job.run network.check network.isolate network.paths network.refusals node.ping node.proofs
+node.report path.inspect path.mark-moved repository.request trash.list trash.purge trash.undelete usage.read
+volume.compare volume.foreign-use volume.grow volume.keeper-fault volume.list volume.prune
+volume.remove volume.synchronous
+"""
 
 
 def test_the_queries_keep_their_names() -> None:
-    later = (
-        queries.IMAGE_INVENTORY,
-        queries.IMAGE_ARCHITECTURES,
-        queries.LOOK_UP_TAG,
-        queries.FETCH_IMAGES,
-        queries.REMOVE_IMAGES,
-        queries.SIGNAL_CONTAINER,
-        queries.COMPARE_FILES,
-        queries.ORDER_COPIES,
-        queries.INSPECT_PATHS,
-        queries.MARK_MOVED_PATHS,
-        queries.FOREIGN_USE,
-        queries.LIST_TRASH,
-        queries.UNDELETE_VOLUME,
-        queries.PURGE_TRASH,
-        queries.SAVE_IMAGES,
-        queries.KEEPER_FAULT,
-        queries.ISOLATE_NETWORK,
-        queries.LIST_REFUSALS,
-    )
-    assert sorted(query.name for query in QUERIES if query not in later) == [
-        "bind.inspect", "container.listeners", "engine.link", "exec.signal", "image.find", "image.give",
-        "image.list", "image.prune", "image.push", "image.volumes", "job.run", "network.check", "network.paths",
-        "node.ping",
-        "node.proofs", "node.report", "repository.request", "usage.read", "volume.grow",
-        "volume.list", "volume.prune", "volume.remove",
-    ]  # fmt: skip
+    names = [query.name for query in QUERIES]
+    assert len(names) == len(set(names))
+    assert set(RELEASED_QUERIES.split()) <= set(names)
 
 
 def test_no_request_or_reply_is_an_empty_body() -> None:
