@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.local.marks import Mark
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse, causes_of
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
-from pyswarm.common.system.programs import ISOLATED, ProgramFailed, require_program, run_program
+from pyswarm.common.system.programs import DETACHED, ProgramFailed, require_program, run_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.conversion import VolumeConversion
 from pyswarm.common.values.sizes import human_bytes
@@ -63,7 +63,7 @@ class Conversions:
         plain = await self._require_plain(order.name)
         await self._task_containers(plain)
         target, total = await self._host.mount(order.name), await used_bytes(Path(plain.mountpoint))
-        rsync = run_program("rsync", *_RSYNC_OPTIONS, f"{plain.mountpoint}/", f"{target}/", confinement=ISOLATED)
+        rsync = run_program("rsync", *_RSYNC_OPTIONS, f"{plain.mountpoint}/", f"{target}/", confinement=DETACHED)
         try:
             await until_first_ends(rsync, self._show_progress(job, order.name, total))
         except ProgramFailed as exc:

@@ -16,7 +16,7 @@ import msgspec
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.core_dumps import forbid_core_dumps
 from pyswarm.common.security.private_cas import accept_private_cas
-from pyswarm.common.system.programs import ISOLATED, ProgramFailed, started
+from pyswarm.common.system.programs import DETACHED, ProgramFailed, started
 
 Request = TypeVar("Request")
 Reply = TypeVar("Reply")
@@ -35,7 +35,7 @@ async def call_child(module: str, request: object, reply_type: type[Reply], *, t
     env = {name: value for name, value in os.environ.items() if name.upper() in _INHERITED}
     argv = (sys.executable, "-I", "-m", module)
     try:
-        async with asyncio.timeout(timeout_s), started(argv, ISOLATED, env=env, stdin=PIPE) as program:
+        async with asyncio.timeout(timeout_s), started(argv, DETACHED, env=env, stdin=PIPE) as program:
             await program.write(msgspec.json.encode(request) + b"\n")
             output = await program.stdout.read()
     except TimeoutError:

@@ -85,7 +85,7 @@ class Confinement:
 
     #: Whether the program has a session of its own, which is killed with it; gets only ``PATH`` of the daemon's
     #: environment; and has no priority over containers.
-    is_isolated: bool = False
+    is_detached: bool = False
     #: Whether the program loses CAP_MKNOD, so that it creates no device even if the daemon runs outside its
     #: systemd unit.
     drops_mknod: bool = False
@@ -101,7 +101,7 @@ class Confinement:
         if self.drops_mknod:
             line += ["--bounding-set", "-mknod"]
         line.append("--")
-        if self.is_isolated:
+        if self.is_detached:
             line += without_priority()
         if self.capabilities:
             line += ["unshare", "--net", "--", "setpriv", "--no-new-privs", "--inh-caps=-all"]
@@ -112,14 +112,14 @@ class Confinement:
         """Returns the environment variables for the program. The locale makes its messages English, because
         callers search them.
         """
-        if self.is_isolated:
+        if self.is_detached:
             return {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8"}
         return {**os.environ, "LC_ALL": "C"}
 
 
 UNCONFINED = Confinement()
-ISOLATED = Confinement(is_isolated=True)
-NO_DEVICES = Confinement(is_isolated=True, drops_mknod=True)
+DETACHED = Confinement(is_detached=True)
+NO_DEVICES = Confinement(is_detached=True, drops_mknod=True)
 
 
 class Program:
@@ -214,9 +214,9 @@ async def started(
         cwd=cwd,
         env={**confinement.environment(), **(env or {})},
         limit=_MAX_LINE_BYTES,
-        start_new_session=confinement.is_isolated,
+        start_new_session=confinement.is_detached,
     )
-    program = Program(process, has_session=confinement.is_isolated)
+    program = Program(process, has_session=confinement.is_detached)
     try:
         yield program
         if process.stdin is not None:

@@ -127,7 +127,7 @@ class ContainerListeners:
         self._thread.start()
         self._query_thread.start()
         if self._holder is not None:
-            for inode, redirect in (await self._thread.run(self._holder.take_over)).items():
+            for inode, redirect in (await self._thread.run(self._holder.reclaim)).items():
                 self._listeners[inode] = _Listener(redirect, "", self._clock.monotonic() + UNCONFIRMED_S)
         self._watcher = AddressWatcher(
             "overlay-dns-starts", partial(self._address_added, asyncio.get_running_loop())

@@ -26,7 +26,7 @@ class HeldRedirects:
         self._connection: socket.socket | None = None
         self._held: dict[int, DnsRedirect] = {}
 
-    def take_over(self) -> dict[int, DnsRedirect]:
+    def reclaim(self) -> dict[int, DnsRedirect]:
         """Connects to the helper process that keeps containers' DNS sockets open while the daemon restarts.
         Returns the sockets that the daemon's previous run left there, by the inode of the container's network
         namespace. The result is empty if no such process runs.

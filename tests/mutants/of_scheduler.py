@@ -154,7 +154,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "slot-for-an-empty-host",
         "a host gets back only the volumes that it still has",
-        "take_over",
+        "transfer_records",
         " v.spec.name in names and",
         "",
         f"{REJOIN}::test_neither_a_name_nor_a_wrong_proof_gets_a_slot",

@@ -58,7 +58,7 @@ class VolumeData(NamedTuple):
         named = msgspec.structs.replace(mark, name=mark.name or self.name)
         write_durably(self._mark_file, msgspec.json.encode(named) + b"\n")
 
-    def can_move_into(self, directory: Path) -> bool:
+    def can_be_renamed_into(self, directory: Path) -> bool:
         """Returns whether the data can be renamed into ``directory``, which need not exist yet. Of data
         behind a symbolic link, only the link is renamed. Raises OSError if a disk cannot tell.
         """

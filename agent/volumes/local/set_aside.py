@@ -88,7 +88,7 @@ class SetAsideCopies:
             with as_failed_precondition(f"cannot rename volume {data.name} to {new_name}"):
                 if self._shelter.has(data.name):
                     await self._deletions.delete(data.name, Why.REDUNDANT, Part.ENGINE)
-                if data.can_move_into(self._shelter.home):
+                if data.can_be_renamed_into(self._shelter.home):
                     await self._send(data, kept_labels, new_name, mark)
                     return new_name
                 kept = plain_data(
@@ -122,7 +122,7 @@ class SetAsideCopies:
             data = plain_data(volume)
             if data is None or volume.used_by or volume.options or (mark := data.mark().set_aside) is None:
                 continue
-            if data.can_move_into(self._shelter.home):
+            if data.can_be_renamed_into(self._shelter.home):
                 with as_failed_precondition(f"volume {name} cannot be moved out of the engine's directory"):
                     await self._send(data, volume.labels, name, mark)
 

@@ -102,6 +102,6 @@ class Shelter:
 
     def _can_take(self, data: VolumeData) -> bool:
         try:
-            return data.can_move_into(self.home)
+            return data.can_be_renamed_into(self.home)
         except OSError:
             return False  # One volume on a failing disk must not hide the others.

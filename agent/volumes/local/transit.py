@@ -76,7 +76,7 @@ class Transit:
         """Returns our directory on the file system of the data."""
         if data.is_sized:
             return self._store.directory
-        if data.can_move_into(self._shelter.home):
+        if data.can_be_renamed_into(self._shelter.home):
             return self._shelter.home
         return self.trash_volume.home or self._shelter.home
 

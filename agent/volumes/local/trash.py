@@ -230,7 +230,7 @@ class Trash:
 
     def would_keep_s(self, data: VolumeData, home: Path) -> int:
         """Returns for how long the trash would keep the data, or 0 if it cannot be renamed into ``home``."""
-        return self.retention_s if data.can_move_into(home) else 0
+        return self.retention_s if data.can_be_renamed_into(home) else 0
 
     def entries(self) -> list[TrashEntry]:
         """Returns the entries, the oldest first. Each expires when it would go if its disk stayed as it is."""

@@ -70,20 +70,20 @@ class Upkeep:
             self._store.trash.open(self._shelter.home)
             self._read_trash_volume()
             for directory in self._transit.unsettled():
-                with _isolated("agent.volume-transit", str(directory)):
+                with _contained("agent.volume-transit", str(directory)):
                     await self._transit.settle(directory)
             self._migrate(await self._listing())
             self._is_recovered = True
 
     def _read_trash_volume(self) -> None:
         if (home := self._transit.trash_volume.home) is not None:
-            with _isolated("agent.trash-volume", TRASH_VOLUME):
+            with _contained("agent.trash-volume", TRASH_VOLUME):
                 self._store.trash.open(home)
 
     def _migrate(self, volumes: Sequence[VolumeInfo]) -> None:
         for volume in volumes:
             self.unmarked.add(volume.name)
-            with _isolated("agent.volume-marks", volume.name):
+            with _contained("agent.volume-marks", volume.name):
                 data = self._store.data(volume.name) if volume.usage is not None else plain_data(volume)
                 if data is not None and strict_path.exists(data.directory):
                     migrate(volume, data, self._store)
@@ -93,7 +93,7 @@ class Upkeep:
         """Completes the moves that were cancelled, or in which the engine did not answer."""
         for directory in self._transit.unsettled():
             parcel = None
-            with _isolated("agent.volume-transit", str(directory)):
+            with _contained("agent.volume-transit", str(directory)):
                 parcel = read_parcel(directory) if strict_path.exists(directory / "data") else None
             if parcel is None:
                 continue
@@ -101,7 +101,7 @@ class Upkeep:
             async with AsyncExitStack() as locks:
                 for name in dict.fromkeys([entry.name, destination.name if destination else entry.name]):
                     await locks.enter_async_context(self._store.lock(name))
-                with _isolated("agent.volume-transit", entry.name):
+                with _contained("agent.volume-transit", entry.name):
                     await self._transit.settle(directory)
 
     async def leave(self) -> str:
@@ -139,9 +139,9 @@ class Upkeep:
             if volume.set_aside is None or volume.usage is not None:
                 continue
             async with self._store.lock(volume.name):
-                with _isolated("agent.volume-shelter", volume.name):
+                with _contained("agent.volume-shelter", volume.name):
                     await self._copies.secure(volume.name)
-            with _isolated("agent.volume-pointers", volume.name):
+            with _contained("agent.volume-pointers", volume.name):
                 is_waiting |= bool(volume.used_by) and not self._shelter.has(volume.name)
         return is_waiting
 
@@ -159,7 +159,7 @@ class Upkeep:
 
 
 @contextmanager
-def _isolated(part: str, volume: str) -> Iterator[None]:
+def _contained(part: str, volume: str) -> Iterator[None]:
     """Suppresses an error that concerns one volume only. It logs an expected error, and reports any other."""
     with Containment(part, FailedObject("volume", volume), passing=(EngineUnavailable,)):
         try:

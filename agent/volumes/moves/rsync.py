@@ -20,7 +20,7 @@ from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import (
-    ISOLATED,
+    DETACHED,
     MAX_ERROR_CHARS,
     Confinement,
     ProgramFailed,
@@ -45,7 +45,7 @@ _COMPRESSION = ("--compress", "--compress-level=1")
 _WITH_SOCKET = ("sh", "-c", 'exec "$@" 3<&0 </dev/null', "sh")
 _REMOTE_SHELL = "sh -c 'exec 2>&- 4<&0; cat <&4 >&3 & exec cat <&3'"
 _CAPABILITIES = "-all,+chown,+dac_override,+fowner,+fsetid,+setfcap,+setgid,+setuid,+sys_chroot"
-_RECEIVER = Confinement(is_isolated=True, capabilities=_CAPABILITIES)
+_RECEIVER = Confinement(is_detached=True, capabilities=_CAPABILITIES)
 #: The configuration of the receiving rsync daemon. The module's path is the working directory, so that no
 #: character of the real path can have a meaning in this file.
 _CONFIGURATION = """\
@@ -158,7 +158,7 @@ async def _run(
     stream: ByteStream,
     argv: Sequence[str],
     cwd: Path,
-    confinement: Confinement = ISOLATED,
+    confinement: Confinement = DETACHED,
     *,
     to_socket: bool = True,
 ) -> tuple[int, str]:

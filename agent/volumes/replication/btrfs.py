@@ -35,7 +35,7 @@ _GET_SUBVOL_INFO, _SUBVOL_INFO = 0x81F8943C, struct.Struct("=344xQ152x")
 #: The receiver's capabilities. It needs them for owners, modes and xattrs, the chroot, and the search for the
 #: parent snapshot.
 _CAPABILITIES = "-all,+chown,+dac_override,+fowner,+fsetid,+setfcap,+sys_chroot,+sys_admin"
-_RECEIVER = Confinement(is_isolated=True, drops_mknod=True, capabilities=_CAPABILITIES)
+_RECEIVER = Confinement(is_detached=True, drops_mknod=True, capabilities=_CAPABILITIES)
 
 
 class ParentMissing(Unavailable):

@@ -13,7 +13,7 @@ from pyswarm.common.network.interfaces import INTERFACE_OPTION
 #: The option of a bridge network that names the address on which ports are published, unless a port names its own.
 BINDING_OPTION = "com.docker.network.bridge.host_binding_ipv4"
 #: Options that isolate containers when they are false. Ignoring them would allow what the author forbade.
-_ISOLATING = ("com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade")
+_TRAFFIC_SWITCHES = ("com.docker.network.bridge.enable_icc", "com.docker.network.bridge.enable_ip_masquerade")
 
 #: The aliases that ``links`` ask for, by the linked service and the key of the network.
 Links = dict[tuple[str, str], list[str]]
@@ -64,10 +64,10 @@ def _options(key: str, given: Config, notices: Notices) -> dict[str, str]:
     """
     options = given.get("driver_opts", {})
     for option, value in options.items():
-        if option in _ISOLATING and value.lower() in ("false", "f", "0"):
+        if option in _TRAFFIC_SWITCHES and value.lower() in ("false", "f", "0"):
             text = "not supported in a swarm: isolate services with separate networks, or with internal: true"
             raise InvalidValue(text, "networks", key, "driver_opts", option)
-        if option not in (*NETWORK_OPTIONS, *_ISOLATING, BINDING_OPTION):
+        if option not in (*NETWORK_OPTIONS, *_TRAFFIC_SWITCHES, BINDING_OPTION):
             notices.declare("network-option", f"network {key}", option=option)
     return picked(options, NETWORK_OPTIONS)
 

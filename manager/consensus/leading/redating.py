@@ -17,7 +17,7 @@ log = get_logger("clock")
 
 CHECK_INTERVAL_S = 10.0
 #: The time within which a new leader learns the other nodes' clock offsets. It corrects nothing before that.
-TAKEOVER_S = 20.0
+FIRST_OFFSETS_S = 20.0
 #: Corrected times are put this far before the moment at which the clock's correction was noticed. The change that
 #: revealed the correction was stored just before that moment, and has to stay the newer change.
 _MARGIN_S = 1.0
@@ -83,7 +83,7 @@ class RedatingLoop(StoreLoop):
         """
         cluster = self.store.view.cluster
         return (
-            self.clock.monotonic() >= self._began_s + TAKEOVER_S
+            self.clock.monotonic() >= self._began_s + FIRST_OFFSETS_S
             and (cluster is None or (cluster.created_at - ROOT_BACKDATE).timestamp() <= self.clock.now())
             and usual_offset_s(self._clock_offsets_s().values()) <= MAX_SKEW_S
         )

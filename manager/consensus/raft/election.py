@@ -86,7 +86,7 @@ class Election:
         engine = self._engine
         return engine.is_voter and self._eligibility.confirmed and (self._campaign_now or not engine.others)
 
-    def take_over(self) -> None:
+    def accept_transfer(self) -> None:
         """Makes this node campaign at the next tick, without a pre-vote, because the leader is transferring its
         leadership.
         """

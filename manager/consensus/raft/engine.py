@@ -260,7 +260,7 @@ class RaftEngine(StockEngine):
         elif isinstance(message, Vote):
             self._election.on_request(sender, message)
         elif message.term == self.term and sender == self.leader_id and self.is_voter:
-            self._election.take_over()
+            self._election.accept_transfer()
 
     def _on_answer(self, sender: str, message: AppendAck | VoteReply | SnapshotAck | LastSeenReply) -> None:
         """Handles a reply of a member or learner. A newer term makes this node a follower, unless the reply grants

@@ -284,7 +284,7 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
     view, path = tx.view, volume.spec.name
     others = {name: record for name, record in paths_on(view, volume.node_id).items() if name != path}
     outer = others.get(innermost(others, path))
-    if outer is not None and volume.claims and _takes_over(view, outer, volume):
+    if outer is not None and volume.claims and _absorbs(view, outer, volume):
         tx.update(_with_claims(outer, (replace(claim, first_task="") for claim in volume.claims)))
         kept: tuple[VolumeClaim, ...] = ()
     else:
@@ -305,7 +305,7 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
         tx.delete(volume)
 
 
-def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
+def _absorbs(view: View, outer: Volume, inner: Volume) -> bool:
     """Returns whether the record of an outer host path takes over the services of the record of a path inside it,
     so that the inner record can go. If backups are in use, the inner path keeps its own record and backups until
     the outer path has a backup that is newer than the inner record.

@@ -101,7 +101,9 @@ class RejoinWatcher(StoreLoop):
             paths = paths_on(self.store.view, proof.node_id)
             infos = await inspect_paths(self._queries, node.id, list(paths))
             names |= {path for path, volume in paths.items() if is_in_place(volume, infos[path])}
-            moved = await self.store.update(lambda tx: take_over(tx, node.id, proof, names), reason="host rejoins")
+            moved = await self.store.update(
+                lambda tx: transfer_records(tx, node.id, proof, names), reason="host rejoins"
+            )
         except NotLeader:
             raise
         except PyswarmError as exc:
@@ -118,7 +120,7 @@ class RejoinWatcher(StoreLoop):
         self.wake_in(RETRY_S)
 
 
-def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection[str]) -> list[str]:
+def transfer_records(tx: Transaction, node_id: str, proof: NodeProof, names: Collection[str]) -> list[str]:
     """Transfers to ``node_id`` the volume records of the former node that its host was, as the signed ``proof``
     shows, and the notes about outdated data on that host. Returns the names of the transferred volumes.
 

@@ -21,7 +21,7 @@ from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.image_content import content_from_configuration
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.system.programs import ISOLATED, require_program
+from pyswarm.common.system.programs import DETACHED, require_program
 from pyswarm.common.types import ServiceSpec, timestamp
 from pyswarm.common.types.backup_store import BackupStore, Repository, RepositoryAccess
 from pyswarm.manager.consensus.state import Store
@@ -189,7 +189,7 @@ async def _snapshots(repository: ServedRepository) -> dict[str, _Snapshot]:
 
 def _restic(repository: ServedRepository) -> Restic:
     # restic gets one thread, as the manager runs beside it.
-    return Restic(require_program("restic"), ISOLATED, ["--no-cache"], {**repository.env, "GOMAXPROCS": "1"})
+    return Restic(require_program("restic"), DETACHED, ["--no-cache"], {**repository.env, "GOMAXPROCS": "1"})
 
 
 async def _run(repository: ServedRepository, *arguments: str, cwd: Path | None = None) -> bytes:

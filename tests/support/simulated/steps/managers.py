@@ -54,4 +54,4 @@ class ManagerSteps(ComposeSteps, VolumeSteps):
     def _set_clock(self, offset_s: float) -> None:
         self.log.append(f"the clock is {offset_s:+} s off")
         self.world.loop.offset_s = offset_s
-        self.world.wait(redating.TAKEOVER_S + redating.CHECK_INTERVAL_S)
+        self.world.wait(redating.FIRST_OFFSETS_S + redating.CHECK_INTERVAL_S)
