@@ -2,11 +2,9 @@
 
 - A server is asked from the container's network namespace, as Docker Engine does. So it may be on the container's
   loopback device, on one of its networks, or behind its VPN.
-- A server that the container cannot reach is then asked from the host. That serves files that name a
-  server on the host's loopback device.
+- The host does not repeat a query that has failed there, because the query would bypass the container's VPN and
+  its kill switch. The exception is a loopback address, for files that name a server on the host's loopback device.
 - No server is asked from the host for a container that has only internal networks.
-- A server on one of the container's overlay networks is never asked from the host. All hosts have the same address
-  on such a network, so the response would not leave the server's own host.
 - An address at which the container reaches pyswarm's resolver is asked only from the host, or the query would go
   round in a circle.
 """
@@ -20,21 +18,16 @@ from pyswarm.overlay.etcd.model import NetworkEntry
 from pyswarm.overlay.linux.dnsredirect import ENGINE_RESOLVER
 from pyswarm.overlay.types.network import RESOLVER_ADDR
 
-#: When a server that is silent towards the container is asked from the host. The answer should arrive before the
-#: next server is asked.
-HOST_AFTER_S = 1.0
-
 
 def way_to(addr: str, networks: Sequence[NetworkEntry], in_container: NewSocket | None) -> ContainerServer:
     """Returns from where the server ``addr`` is asked for a container that is on these overlay ``networks``."""
     if addr in (ENGINE_RESOLVER[0], RESOLVER_ADDR) or any(addr == network.gateway for network in networks):
         return ContainerServer(addr)
-    if _network_of(addr, networks) is not None:
+    if not ipaddress.ip_address(addr).is_loopback:
         return ContainerServer(addr, in_container)
     # On the loopback device, the kernel refuses a query at once if nothing listens. So a silent server is slow,
     # and the host's server of that address is another program.
-    is_loopback = ipaddress.ip_address(addr).is_loopback
-    return ContainerServer(addr, in_container, TIMEOUT_S if is_loopback else HOST_AFTER_S)
+    return ContainerServer(addr, in_container, TIMEOUT_S)
 
 
 def only_from_container(servers: Sequence[ContainerServer]) -> list[ContainerServer]:

@@ -253,7 +253,7 @@ async def test_the_next_server_is_asked_before_a_dead_server_times_out(bench: Be
 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
-async def test_a_containers_own_server_is_asked_from_the_host_only_if_the_container_cannot_reach_it(
+async def test_a_loopback_server_is_asked_from_the_host_only_if_the_container_cannot_reach_it(
     bench: Bench, is_reachable: bool
 ) -> None:
     sockets = []

@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from pyswarm.overlay.dns.own_servers import HOST_AFTER_S, way_to
-from pyswarm.overlay.dns.upstream import NEXT_AFTER_S, TIMEOUT_S
+from pyswarm.overlay.dns.own_servers import way_to
+from pyswarm.overlay.dns.upstream import TIMEOUT_S
 from pyswarm.overlay.etcd.model import NetworkEntry
 
 NETWORK = NetworkEntry("n1", "app", 4097, "10.0.1.0/24", "10.0.1.1", 1450)
@@ -18,8 +18,8 @@ async def in_container(family: socket.AddressFamily, kind: socket.SocketKind) ->
 @pytest.mark.parametrize(
     ("addr", "is_asked_in_container", "host_after_s"),
     [
-        ("192.0.2.53", True, HOST_AFTER_S),
-        ("2001:db8::53", True, HOST_AFTER_S),
+        ("192.0.2.53", True, None),
+        ("2001:db8::53", True, None),
         ("127.0.0.1", True, TIMEOUT_S),
         ("10.0.1.53", True, None),
         ("10.0.1.1", False, None),
@@ -30,7 +30,3 @@ async def in_container(family: socket.AddressFamily, kind: socket.SocketKind) ->
 def test_the_way_to_a_server(addr: str, is_asked_in_container: bool, host_after_s: float | None) -> None:
     way = way_to(addr, [NETWORK], in_container)
     assert (way.in_container is not None, way.host_after_s) == (is_asked_in_container, host_after_s)
-
-
-def test_a_server_is_asked_from_the_host_before_the_next_server_is_asked() -> None:
-    assert HOST_AFTER_S < NEXT_AFTER_S
