@@ -46,4 +46,28 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         f"{_DNS}::test_a_name_of_two_stacks_waits_until_the_state_tells_the_clients_stack",
     ),
+    safeguard(
+        "query-bypasses-the-vpn",
+        "the host does not repeat a query that a container's VPN has blocked",
+        "way_to",
+        "not ipaddress.ip_address(addr).is_loopback",
+        "False",
+        "unit/overlay/test_own_servers.py::test_the_way_to_a_server",
+    ),
+    safeguard(
+        "client-is-created-before-its-db",
+        "a stack's private services exist before its services on shared networks",
+        "in_order",
+        "names.sort(key=late.__contains__)",
+        "pass",
+        "unit/cli/deploy/test_stack_order.py::test_a_service_on_a_shared_network_comes_after_the_private_services",
+    ),
+    safeguard(
+        "stack-keeps-its-way-out",
+        "a stack that asks for an internal network is not deployed on a network with a way out",
+        "_require_protection",
+        'spec["Internal"] and not stored["Internal"]',
+        "False",
+        "component/gateway/test_transport_options.py::test_a_stack_does_not_keep_a_way_out_unnoticed",
+    ),
 )

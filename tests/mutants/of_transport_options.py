@@ -50,7 +50,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stack-stays-in-clear",
         "a stack that asks for encryption is not deployed on its network without it",
-        "_require_encryption",
+        "_require_protection",
         "    if is_lacking:\n",
         "    if False:\n",
         f"{_CLIENTS}::test_a_stack_does_not_stay_in_clear_unnoticed",

@@ -392,26 +392,27 @@ def _kept_content_warning(file: StackFile, stored: FileSpec) -> str:
 
 def _missing_networks(networks: list[NetworkSpec], existing: list[Network]) -> list[NetworkSpec]:
     """Returns those of the networks that are not among the stack's ``existing`` networks. Raises CliError for a
-    network that is to be encrypted, and that the stack has without encryption.
+    network that is to be encrypted or internal, and that the stack has without that protection.
     """
     present = {network["Name"]: network for network in existing}
     for spec in networks:
         if spec["Name"] in present:
-            _require_encryption(spec, present[spec["Name"]])
+            _require_protection(spec, present[spec["Name"]])
     return [spec for spec in networks if spec["Name"] not in present]
 
 
-def _require_encryption(spec: NetworkSpec, stored: Network) -> None:
-    """Raises CliError if the spec asks for an encrypted network, and the ``stored`` network is not encrypted.
+def _require_protection(spec: NetworkSpec, stored: Network) -> None:
+    """Raises CliError if the spec asks for an encrypted or internal network, and the ``stored`` network is not.
 
-    Docker ignores new options of an existing network, which here would leave its traffic in clear unnoticed.
+    Docker ignores new options of an existing network, which here would leave its traffic in clear, or its way to
+    the outside open, unnoticed.
     """
+    remedy = "and its options cannot be changed: rename it in the stack file, or remove the stack first"
+    if spec["Internal"] and not stored["Internal"]:
+        raise CliError(f"network {spec['Name']} exists with access to the outside, {remedy}")
     try:
         is_lacking = asks_encryption(spec["Options"]) and not asks_encryption(stored.get("Options") or {})
     except InvalidArgument as exc:
         raise CliError(f"network {spec['Name']}: {exc}") from exc
     if is_lacking:
-        raise CliError(
-            f"network {spec['Name']} exists without encryption, and its options cannot be changed: "
-            "rename it in the stack file, or remove the stack first"
-        )
+        raise CliError(f"network {spec['Name']} exists without encryption, {remedy}")

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import TYPE_CHECKING
 
-from pyswarm.common.docker.labels import DOMAIN_LABEL
+from pyswarm.common.docker.labels import DOMAIN_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -19,7 +19,8 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
 
     A service also comes after the services whose ports, addresses or domains it takes over, and after the service
     whose network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services.
-    ``present`` are the stack's services by name.
+    Within these rules, the services on shared networks come last: until the stack's own ``db`` exists, that name
+    would lead them to another stack's. ``present`` are the stack's services by name.
     """
     # Services with fixed addresses go first, before another service's task gets such an address by chance.
     by_name = {spec["Name"]: spec for spec in sorted(specs, key=lambda spec: not _fixed_addresses(spec))}
@@ -45,9 +46,24 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
     try:
         names = list(TopologicalSorter(first).static_order())
     except CycleError:
-        names = list(TopologicalSorter(dependencies).static_order())
+        first = dependencies
+        names = list(TopologicalSorter(first).static_order())
     # Dependencies that are not in these files may be deployed separately, before or after.
-    return [by_name[name] for name in names if name in by_name]
+    names = [name for name in names if name in by_name]
+    late: set[str] = set()
+    for name in names:
+        spec = by_name[name]
+        if late.intersection(first[name]) or (_is_on_shared_network(spec) and not _fixed_addresses(spec)):
+            late.add(name)
+    names.sort(key=late.__contains__)
+    return [by_name[name] for name in names]
+
+
+def _is_on_shared_network(spec: ServiceSpec) -> bool:
+    """Returns whether a service has its names on a network that is not named after its stack."""
+    own_prefix = f"{(spec.get('Labels') or {}).get(STACK_LABEL)}_"
+    networks = (spec.get("TaskTemplate") or {}).get("Networks") or ()
+    return any(attached.get("Aliases") and not attached["Target"].startswith(own_prefix) for attached in networks)
 
 
 def _fixed_addresses(spec: ServiceSpec) -> set[str]:

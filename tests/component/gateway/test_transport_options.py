@@ -136,6 +136,21 @@ async def test_a_stack_does_not_stay_in_clear_unnoticed(api: UserApi, tmp_path: 
     assert "s_back exists without encryption" in await deploy(api, tmp_path, 'encrypted: "true"', code=1)
 
 
+async def test_a_stack_does_not_keep_a_way_out_unnoticed(api: UserApi, tmp_path: Path) -> None:
+    await deploy(api, tmp_path, "")
+    before = api.cluster.store.view.services.find("s_web").spec
+    stack = "services:\n  web: {image: nginx, networks: [%s]}\nnetworks:\n  %s: {internal: true}\n"
+    argv = ("stack", "deploy", "--detach", "--resolve-image", "never", "-c", str(tmp_path / "s.yml"), "s")
+    (tmp_path / "s.yml").write_text(stack % ("back", "back"))
+    assert "s_back exists with access to the outside" in await pyswarm(api.rig, *argv, code=1)
+    assert api.cluster.store.view.services.find("s_web").spec == before
+
+    (tmp_path / "s.yml").write_text(stack % ("renamed", "renamed"))
+    await pyswarm(api.rig, *argv)
+    await pyswarm(api.rig, *argv)
+    assert network(api, "s_renamed").spec.internal
+
+
 async def test_a_swarm_stays_encrypted_while_a_node_is_behind_nat(api: UserApi) -> None:
     await pyswarm(api.rig, "swarm", "update", "--encrypted")
     await add_node(api, with_public_addr(NodeDescription(hostname="h2"), "203.0.113.7"))

@@ -36,3 +36,16 @@ def test_a_domain_or_a_port_of_the_proxy_is_released_before_it_is_taken() -> Non
         (routed("old", "shop.test"), spec("new", 80), spec("old")),
     ):
         assert in_order([taker, released], {"old": {"Spec": had}}) == [released, taker]
+
+
+def test_a_service_on_a_shared_network_comes_after_the_private_services() -> None:
+    def on(network: str, name: str, after: str = "") -> dict[str, Any]:
+        return {
+            **spec(name, after=after),
+            "Labels": {"com.docker.stack.namespace": "shop"},
+            "TaskTemplate": {"Networks": [{"Target": network, "Aliases": [name]}]},
+        }
+
+    app, worker = on("proxy", "app"), on("shop_default", "worker", after="app")
+    db, setup = on("shop_default", "db", after="setup"), on("shop_default", "setup")
+    assert names(app, worker, db, setup) == ["setup", "db", "app", "worker"]
