@@ -142,6 +142,7 @@ class Agent:
         etcd_version: Callable[[], Awaitable[str]] | None = None,
         is_saturated: Callable[[], bool] = lambda: False,
         failures: Callable[[], tuple[Failure, ...]] = tuple,
+        has_daily_backup: Callable[[], bool] = lambda: False,
         engine_timeout_s: float = ENGINE_TIMEOUT_S,
         folders: MemoryDirectories | None = None,
     ) -> None:
@@ -226,6 +227,7 @@ class Agent:
             metrics=self._metrics,
             on_session=self._session_message,
             alongside=self._serve_leader,
+            has_daily_backup=has_daily_backup,
         )
         self._host = HostFacts(
             clock,

@@ -220,6 +220,8 @@ class ErrorCause(_ReportedCause):
     LATER_ORDER = "later-order"
     #: The same request would succeed with ``--force``.
     NEEDS_FORCE = "needs-force"
+    #: A backup of the swarm is encrypted, and the host has no key for it.
+    NEEDS_KEY = "needs-key"
     NO_ROOM = "no-room"
     NO_ANSWER = "no-answer"
     #: A backup needs a pause of containers, and none is allowed.

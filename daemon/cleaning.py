@@ -13,6 +13,7 @@ from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.agent.volumes.local.trash import warning_of_kept_volumes
 from pyswarm.agent.volumes.local.trash_volume import remove_empty_trash
+from pyswarm.common.backupstores.daily_backups import DailyBackups
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.file_lock import take_lock
@@ -23,9 +24,9 @@ from pyswarm.overlay.api import give_back_host, remove_leftover_bridges
 _LOCK_LIMIT_S = 1.0
 
 
-async def clean(folders: Folders, engine_url: str, *, force: bool) -> str:
+async def clean(folders: Folders, volumes_dir: Path, engine_url: str, *, force: bool) -> list[str]:
     """Removes what pyswarm made on this host, except images, volumes and backups, and restores the host's network
-    settings. Returns a warning of the deleted volumes that stay in the trash, or an empty string.
+    settings. Returns warnings of what stays: deleted volumes in the trash, and readable daily backups.
 
     Raises FailedPrecondition while a daemon runs. Without ``force``, also raises it on a manager or a host that
     has a manager's data, as that may be the only copy of the swarm's state. If the engine is installed but does
@@ -36,6 +37,7 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> str:
     try:
         if not force:
             _refuse_manager(folders)
+        warnings = _clean_daily_backups(folders, volumes_dir)
         unanswered, warning = await _clean_engine(engine_url, folders.run)
         await asyncio.to_thread(remove_leftover_files, folders.run)
         await give_back_host()
@@ -52,7 +54,17 @@ async def clean(folders: Folders, engine_url: str, *, force: bool) -> str:
         raise Unavailable(
             f"containers and networks of pyswarm may be left: {unanswered}. Start the engine, and run this again"
         )
-    return warning
+    return [text for text in (warning, *warnings) if text]
+
+
+def _clean_daily_backups(folders: Folders, volumes_dir: Path) -> list[str]:
+    """Removes what opens the host's daily backups where another manager has a backup, and returns warnings, which
+    may be empty texts.
+    """
+    try:
+        return [backups.uninstall() for backups in DailyBackups.of_all_swarms(folders.data, volumes_dir)]
+    except OSError as exc:
+        raise FailedPrecondition(f"cannot clean up the daily backups: {exc.filename}: {exc.strerror}") from exc
 
 
 async def _stopped_daemons_lock(folders: Folders) -> int:

@@ -132,6 +132,15 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
         return await self._change(context, call(), "leave")
 
+    async def NoteDailyBackup(self, request: node_pb2.NoteDailyBackupRequest, context: Any) -> Any:
+        """Remembers where on this host a daily backup of the swarm was written."""
+
+        async def call() -> node_pb2.NoteDailyBackupReply:
+            await self._node.note_daily_backup(request.directory)
+            return node_pb2.NoteDailyBackupReply()
+
+        return await self._guarded(context, call)
+
     async def Unlock(self, request: node_pb2.UnlockRequest, context: Any) -> Any:
         """Unlocks this host's manager with the swarm's unlock key."""
 

@@ -58,7 +58,8 @@ def main(argv: Sequence[str] | None = None) -> None:
         check_root()
         if options.clean:
             folders = Folders(options.data_dir, options.run_dir)
-            if warning := uvloop.run(clean(folders, options.engine, force=options.force)):
+            volumes_dir = options.host_settings.volumes_for(folders.data)
+            for warning in uvloop.run(clean(folders, volumes_dir, options.engine, force=options.force)):
                 print(f"pyswarmd: {warning}", file=sys.stderr)
             print("removed all that pyswarm made on this host, except images and volumes")
         elif options.remove_saved_rules:

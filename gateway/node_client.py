@@ -144,6 +144,14 @@ class NodeClient:
             raise _translated(exc) from exc
         return tuple(reply.warnings)
 
+    async def note_daily_backup(self, directory: str) -> None:
+        """Remembers that a daily backup of the swarm was written to ``directory`` on this host."""
+        try:
+            request = node_pb2.NoteDailyBackupRequest(directory=directory)
+            await self._stub.NoteDailyBackup(request, timeout=CHANGE_TIMEOUT_S)
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+
     async def unlock(self, key: str) -> None:
         """Unlocks this host's manager with the swarm's unlock key."""
         try:

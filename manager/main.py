@@ -61,6 +61,7 @@ def parse_args(argv: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--peer", action="append", default=[], help="ip:port of a manager known to the daemon")
     parser.add_argument("--run-dir", required=True, help="a directory in memory")
     parser.add_argument("--backups-dir", type=Path, help="the backup store on this host's disk")
+    parser.add_argument("--host-dirs", type=Path, nargs=2, help="the daemon's directories for data and volumes")
     parser.add_argument("--floor-bytes", type=int, help="what must stay free on that disk, if it is configured")
     parser.add_argument("--unlock-keys-fd", type=int, required=True, help="file in memory with the unlock keys")
     parser.add_argument("--failure-file", required=True, help="where to say why this process cannot run")
@@ -160,6 +161,7 @@ async def run(args: argparse.Namespace) -> None:
             run_dir=Path(args.run_dir),
             serves_service_metrics=args.service_metrics,
             backup_disk=own_disk_store(args.backups_dir, args.floor_bytes) if args.backups_dir else None,
+            host_dirs=tuple(args.host_dirs) if args.host_dirs else None,
         ),
         identity=TLSIdentity.load(args.certs_dir),
         clock=SystemClock(),

@@ -24,6 +24,7 @@ from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.common.system import strict_path
 from pyswarm.manager.access.port_room import PortRoom
 from pyswarm.manager.ca.service import CAServicer
+from pyswarm.manager.cluster.locking.daily_backups import DailyBackupLock
 from pyswarm.manager.cluster.locking.disklock import DiskLock
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
 from pyswarm.manager.cluster.membership import rescue
@@ -100,7 +101,8 @@ class ManagerConfig:
 
     ``peers`` are the managers that a new manager asks to join. ``run_dir`` is a folder on a file system in memory.
     ``serves_service_metrics`` adds the metrics of services and nodes, which are costly in a large swarm.
-    ``backup_disk`` has the backups that are stored on this host.
+    ``backup_disk`` has the backups that are stored on this host. ``host_dirs`` are the daemon's directories for
+    data and for volumes.
     """
 
     data_dir: Path
@@ -111,6 +113,7 @@ class ManagerConfig:
     run_dir: Path
     serves_service_metrics: bool = False
     backup_disk: ObjectStore | None = None
+    host_dirs: tuple[Path, Path] | None = None
 
 
 class Manager:
@@ -291,12 +294,15 @@ class Manager:
             await self._clock.sleep(_BALLAST_INTERVAL_S)
 
     def _follow_lock(self, raft: RaftNode) -> None:
-        """Starts the background task that locks or unlocks this manager's data whenever the swarm's autolock
-        settings change.
+        """Starts the background tasks that lock or unlock this manager's data and its host's daily backups
+        whenever the swarm's keys change.
         """
         files = HostIdentity(self._config.certs_dir, self._config.run_dir, self._config.data_dir)
         lock = DiskLock(self._store, raft, self._keys, self._identity, files, self._clock)
         self._owner.keep(lock.run, "disk-lock")
+        if self._config.host_dirs is not None:
+            daily = DailyBackupLock(self._store, self._keys, self._config.host_dirs, self._clock)
+            self._owner.keep(daily.run, "daily-backups")
 
     def _leadership_changed(self, leads: bool, term: int) -> None:
         leader = self._leader

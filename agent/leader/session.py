@@ -132,6 +132,7 @@ class LeaderSession:
         metrics: AgentMetrics,
         on_session: Callable[[pb.SessionMessage], None],
         alongside: Callable[[TLSIdentity, str], Coroutine[Any, Any, None]],
+        has_daily_backup: Callable[[], bool] = lambda: False,
     ) -> None:
         self._identity = identity
         self._managers = tuple(managers)
@@ -141,6 +142,7 @@ class LeaderSession:
         self._manager_port = manager_port
         self._etcd_version = etcd_version
         self._describe = describe
+        self._has_daily_backup = has_daily_backup
         self._worker = worker
         self._reports = reports
         self._applied = applied
@@ -420,6 +422,7 @@ class LeaderSession:
             request = pb.HeartbeatRequest(
                 session_id=first.session_id,
                 description=msgspec.msgpack.encode(description) if description != sent_description else b"",
+                has_daily_backup=self._has_daily_backup(),
             )
             reply = await self._reply(stub.Heartbeat(request), addr)
             sent_description = description

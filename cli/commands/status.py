@@ -190,6 +190,9 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
         lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
         lines += _wrapped("  Verdict:", notice["Verdict"])
         lines += _command_lines(notice["Command"], rights)
+    if found.get("RecoveryKeyUnseen"):
+        lines += _wrapped("NOTICE", "The daily backups are in clear text until you save the recovery key")
+        lines += _command_lines(command_line("pyswarm backup key"), rights)
     if day := found.get("UndoUntil"):
         undo = in_quotes(command_line("pyswarm swarm move-in undo"))
         lines += _wrapped(

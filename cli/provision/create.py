@@ -12,7 +12,6 @@ The rules:
 from __future__ import annotations
 
 import shlex
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from ipaddress import IPv4Network
@@ -32,7 +31,7 @@ from pyswarm.cli.api.context_store import (
 from pyswarm.cli.api.endpoint import DaemonEndpoint
 from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.commands.backup.store import print_key
+from pyswarm.cli.commands.backup.store import print_key_to_terminal
 from pyswarm.cli.commands.context import known_swarm, switch_to
 from pyswarm.cli.commands.notify import add_target, given_url, print_receivers
 from pyswarm.cli.parsing.base import ParsedType, command
@@ -365,18 +364,6 @@ def _print_summary(manager: Client, has_token: bool) -> None:
     if has_token:
         emit(f"Metrics need the token in {TOKEN_FILE} on the hosts.")
     print_receivers(manager)
-    _print_recovery_key(manager)
+    emit("")
+    print_key_to_terminal(manager)
     warn(None, plan.manager_count_warnings(swarm["Managers"]))
-
-
-def _print_recovery_key(manager: Client) -> None:
-    """Prints the swarm's recovery key, which decrypts its backups, if the output is a terminal. Otherwise it names
-    the command that prints the key.
-
-    The key gives access to all secrets, so it must not get into the log of a script.
-    """
-    if sys.stdout.isatty():
-        emit("")
-        print_key(manager.get("/pyswarm/recovery-key")["RecoveryKey"])
-    else:
-        emit("Keep the recovery key outside the swarm: 'pyswarm backup key' prints it.")

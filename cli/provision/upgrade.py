@@ -9,6 +9,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.ssh_host import SshHost
+from pyswarm.cli.commands.backup.store import print_key_to_terminal
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.parsing.spellings import TIMEOUT_NS
 from pyswarm.cli.provision import health, installation, joining, plan
@@ -64,7 +65,8 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
                 host = by_node[node["ID"]]
                 hosts.attempt(host, partial(upgrader.upgrade, facts=hosts.facts[host], node_id=node["ID"]))
                 hosts.stop_if_failed("the upgrade has stopped")
-    emit(f"pyswarm {VERSION} runs on {hostnames(chosen)}.")
+    emit(f"pyswarm {VERSION} runs on {hostnames(chosen)}.\n")
+    print_key_to_terminal(client)
 
 
 class _Upgrader:

@@ -58,12 +58,14 @@ def encode_backup(backup: SwarmBackupFile) -> bytes:
     return body + hashlib.sha256(body).digest()
 
 
-def decode_backup(content: bytes, name: str = "this") -> SwarmBackupFile:
-    """Parses and verifies the bytes of a swarm's unencrypted backup file.
-
-    Raises InvalidArgument, with the cause, for a file that is encrypted, too new, damaged or no backup. ``name``
-    is what the message calls the file.
+def head_of(beginning: bytes) -> Head:
+    """Returns the header from the beginning of a swarm's unencrypted backup file, without verifying the file.
+    Raises InvalidArgument as ``decode_backup`` does.
     """
+    return _head_and_its_end(beginning, "this")[0]
+
+
+def _head_and_its_end(content: bytes, name: str) -> tuple[Head, int]:
     start = len(_MAGIC) + 1
     number = content[start - 1 : start]
     if content[: start - 1] != _MAGIC or not number.isdigit():
@@ -83,9 +85,19 @@ def decode_backup(content: bytes, name: str = "this") -> SwarmBackupFile:
         head = msgspec.msgpack.decode(content[begin : begin + length], type=Head)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as exc:
         raise InvalidArgument(f"{name} is corrupt: {exc}; use another backup") from exc
-    whole = begin + length + head.state_bytes + _SUM_BYTES
+    return head, begin + length
+
+
+def decode_backup(content: bytes, name: str = "this") -> SwarmBackupFile:
+    """Parses and verifies the bytes of a swarm's unencrypted backup file.
+
+    Raises InvalidArgument, with the cause, for a file that is encrypted, too new, damaged or no backup. ``name``
+    is what the message calls the file.
+    """
+    head, state_start = _head_and_its_end(content, name)
+    whole = state_start + head.state_bytes + _SUM_BYTES
     if len(content) < whole:
         raise InvalidArgument(f"{name} is cut off: it has {len(content)} of {whole} bytes")
     if len(content) > whole or hashlib.sha256(content[:-_SUM_BYTES]).digest() != content[-_SUM_BYTES:]:
         raise InvalidArgument(f"{name} is corrupt: its checksum is wrong; use another backup")
-    return SwarmBackupFile(head, content[begin + length : -_SUM_BYTES])
+    return SwarmBackupFile(head, content[state_start:-_SUM_BYTES])

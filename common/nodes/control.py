@@ -162,6 +162,10 @@ class NodeMembership(Protocol):
         """
         ...
 
+    async def note_daily_backup(self, directory: str) -> None:
+        """Remembers that a daily backup of the swarm was written to ``directory`` on this host."""
+        ...
+
     async def unlock(self, key: str) -> None:
         """Decrypts the data of this host's manager with the swarm's unlock key, and starts the manager. A host
         that is in no swarm, but holds a lost manager's encrypted data, only remembers the key.

@@ -37,13 +37,17 @@ class EncryptionHeader(msgspec.Struct, frozen=True):
     opened_by: OpenedBy
     made_at_s: Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]
     salt: bytes
+    #: The swarm's ID in a daily backup, by which a host finds its key for the file.
+    cluster_id: str = ""
 
 
-def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at_s: float) -> bytes:
+def encrypt_backup(
+    content: bytes, passphrase: str, opened_by: OpenedBy, made_at_s: float, cluster_id: str = ""
+) -> bytes:
     """Encrypts the content of a plain backup file with a passphrase, and returns the encrypted file with its
     header.
     """
-    header = EncryptionHeader(opened_by, made_at_s, os.urandom(SALT_BYTES))
+    header = EncryptionHeader(opened_by, made_at_s, os.urandom(SALT_BYTES), cluster_id)
     head = msgspec.msgpack.encode(header)
     encrypted = _cipher(header, passphrase).encrypt(content, head)
     return b"".join((ENCRYPTED_MAGIC, _LENGTH.pack(len(head)), head, encrypted))

@@ -4,8 +4,9 @@ the signed permissions that let a node use a repository.
 
 import enum
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.base import EPOCH, Object, Since
 
 
 class S3Credentials(Object, frozen=True):
@@ -35,6 +36,13 @@ class BackupStores(Object, frozen=True):
     recovery_key: str = ""
     #: The first store is the default.
     stores: tuple[BackupStore, ...] = ()
+    #: Whether the managers have recorded that they gave the recovery key to a user.
+    was_key_shown: Annotated[bool, Since(10)] = False
+
+    @property
+    def is_key_known(self) -> bool:
+        """Whether the recovery key has been shown to somebody. Adding a store shows it in every release."""
+        return self.was_key_shown or bool(self.stores)
 
     def __repr__(self) -> str:
         return f"BackupStores(stores={self.stores!r})"

@@ -176,3 +176,5 @@ class SwarmStatus(Object, frozen=True):
     subjects: dict[str, ProblemSubject] = {}
     newer_images: tuple[ImageNotice, ...] = ()
     clear_traffic: ClearTraffic | None = None
+    #: Whether the daily backups are in clear text until somebody has been shown the recovery key.
+    recovery_key_unseen: bool = False

@@ -18,6 +18,7 @@ import asyncio
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -26,6 +27,7 @@ from prometheus_client import CollectorRegistry
 from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.backups.swarm_file import decode_backup
+from pyswarm.common.backupstores.daily_backups import DailyBackups
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, SwarmLocked, Unavailable, WrongMembership
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -44,6 +46,7 @@ from pyswarm.daemon.failures import HostFailures
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.conflict import Conflict
+from pyswarm.daemon.membership.daily_backups import after_leaving, opened_with_own_key
 from pyswarm.daemon.membership.former_nodes import save_proof
 from pyswarm.daemon.membership.init_options import (
     check_availability,
@@ -105,6 +108,7 @@ class NodeService:
         self._folders = folders
         self._engine_url = engine_url
         self._settings = settings
+        self._volumes_dir = settings.volumes_for(folders.data)
         self._defaults = defaults
         self._engine = DockerEngine(engine_url)
         self._clock = clock
@@ -274,7 +278,8 @@ class NodeService:
             return membership.node_id
 
     async def restore(self, backup: bytes, options: InitOptions) -> str:
-        """Restores a swarm from a backup, with this node as its only manager. Returns the node's ID.
+        """Restores a swarm from a backup, with this node as its only manager. Returns the node's ID. An
+        encrypted backup is opened with this host's copy of the recovery key.
 
         Of the options, only the addresses, ``hosts_lost`` and ``force_new_cluster`` are used. ``hosts_lost`` says
         that the swarm's workers are lost too. ``force_new_cluster`` restores the swarm even if one of its managers
@@ -283,7 +288,8 @@ class NodeService:
         async with self._changing:
             self._refuse_member()
             refuse_data(self._folders)
-            return await self._swarm_restore().from_backup(await asyncio.to_thread(decode_backup, backup), options)
+            clear = await asyncio.to_thread(opened_with_own_key, backup, self._folders.data, self._volumes_dir)
+            return await self._swarm_restore().from_backup(await asyncio.to_thread(decode_backup, clear), options)
 
     def _swarm_restore(self) -> "SwarmRestore":
         from pyswarm.daemon.membership.restore import SwarmRestore
@@ -397,8 +403,23 @@ class NodeService:
                 warnings.append(warning)
             warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
             warnings += await self._end_tasks_and_forget(saves_key=may_be_last)
+            await asyncio.to_thread(after_leaving, self._daily_backups(membership), may_be_last=may_be_last)
             log.info("left the swarm", node=membership.node_id, cluster=membership.cluster_id)
             return tuple(warning for warning in warnings if warning)
+
+    async def note_daily_backup(self, directory: str) -> None:
+        """Remembers that a daily backup of the swarm was written to ``directory`` on this host."""
+        membership = self._current.membership
+        if membership is None:
+            raise WrongMembership("This node is not part of a swarm")
+        try:
+            await asyncio.to_thread(self._daily_backups(membership).note_directory, Path(directory))
+        except OSError as exc:
+            raise FailedPrecondition(f"cannot write {exc.filename}: {exc.strerror}") from exc
+        self._current.daily_backup_written()
+
+    def _daily_backups(self, membership: Membership) -> DailyBackups:
+        return DailyBackups(self._folders.data, self._volumes_dir, membership.cluster_id)
 
     async def unlock(self, key: str) -> None:
         """Unlocks this host's manager with the unlock key, and starts the manager. On a host in no swarm that
@@ -545,7 +566,7 @@ class NodeService:
         warnings = [await self._current.leave()]
         if saves_key:
             await self._current.halt()
-            directory = self._settings.volumes_for(self._folders.data)
+            directory = self._volumes_dir
             warnings.append(
                 await asyncio.to_thread(save_recovery_key, self._folders, self._lock.keys, directory, self._clock)
             )

@@ -8,6 +8,7 @@
 
 from pathlib import Path
 
+from pyswarm.common.backupstores.daily_backups import handed_over_key
 from pyswarm.common.errors import PyswarmError, SwarmLocked
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.durable import make_directory_durably, rename_durably, write_durably
@@ -16,7 +17,7 @@ from pyswarm.daemon.state import Folders
 from pyswarm.manager.consensus.raft.types import RaftStorageError, StorageFullError
 from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
-_NOT_READ = "the recovery key of the backups could not be saved, so only a backup of the swarm still has it"
+_NOT_READ = "the recovery key of the backups could not be saved, so keep your copy of it, or a backup of the swarm"
 _NEEDED = "only the recovery key opens this swarm's backups"
 
 
@@ -41,7 +42,7 @@ def save_recovery_key(folders: Folders, unlock_keys: UnlockKeys, directory: Path
 
 
 def _hand_over(cluster: Cluster, directory: Path) -> str:
-    key, path = cluster.backup_stores.recovery_key, directory / f"recovery-{cluster.id}.key"
+    key, path = cluster.backup_stores.recovery_key, handed_over_key(directory, cluster.id)
     if cluster.unlock_key:
         return f"{_NEEDED}, and autolock keeps it off the disk, so save it now: {key}"
     try:

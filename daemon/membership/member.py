@@ -13,13 +13,15 @@ from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.saturation import CpuSaturation
 from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.common.backupstores.daily_backups import DailyBackups
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types import Node
+from pyswarm.common.types import Node, NodeRole
 from pyswarm.common.types.failures import Failure
 from pyswarm.daemon.addresses import port_of
 from pyswarm.daemon.hostsettings import HostSettings
+from pyswarm.daemon.membership.daily_backups import DailyBackupWatch
 from pyswarm.daemon.membership.former_nodes import proofs_for
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.overlay.api import Overlay, OverlayParts, SavedNames, SavedRefusals, TunnelPaths
@@ -93,6 +95,8 @@ class MemberServices:
         self._watcher = EtcdWatcher(
             EtcdClient((), EtcdTLS.of_identity(identity)), self.overlay.update, clock=clock, collectors=collectors
         )
+        backups = DailyBackups(folders.data, settings.volumes_for(folders.data), membership.cluster_id)
+        self.daily_backups = DailyBackupWatch(backups, folders, clock)
         self.agent = Agent(
             identity=identity,
             managers=membership.managers,
@@ -100,6 +104,7 @@ class MemberServices:
             engine_timeout_s=settings.engine_timeout_s,
             is_saturated=CpuSaturation(KernelCounters(), clock).is_saturated,
             failures=failures,
+            has_daily_backup=lambda: self.daily_backups.has_backup,
             mtu=settings.mtu,
             public_addrs=settings.public_addrs,
             overlay=self.overlay,
@@ -192,6 +197,8 @@ class MemberServices:
         """
         node = msgspec.msgpack.decode(message.node, type=Node)
         self._on_role(node.spec.role.value)
+        is_worker = node.spec.role is NodeRole.WORKER
+        self.daily_backups.told(is_worker=is_worker, is_elsewhere=message.daily_backup_elsewhere)
         if self._identity.role == "manager" and node.underlay_addr not in self._identity.addrs:
             # etcd's members know one another by the address in the certificate.
             self._on_new_addr(node.underlay_addr)

@@ -298,6 +298,7 @@ class RunningMembership:
         await self._member.start()
         renewal.start()
         self._recovery_tasks.keep(self._address.run, "own-address")
+        self._recovery_tasks.keep(self._member.daily_backups.run, "daily-backups")
         self._recovery = CertificateRecovery(
             load=lambda: self._newest_identity,
             managers=lambda: self._member.agent.managers if self._member is not None else (),
@@ -369,6 +370,11 @@ class RunningMembership:
         for folder in (self._folders.manager, self._folders.etcd):
             remove_tree_durably(folder)
 
+    def daily_backup_written(self) -> None:
+        """Has the leader told soon that this host has a daily backup."""
+        if self._member is not None:
+            self._member.daily_backups.look_again()
+
     async def renew(self, role: str = "") -> bool:
         """Gets a new certificate, which must have ``role`` if that is given. Returns whether that worked."""
         return self._renewal is not None and await self._renewal.renew(role)
@@ -425,6 +431,7 @@ class RunningMembership:
             "--metrics-socket", str(self._folders.run / "manager-metrics.sock"),
             *(("--service-metrics",) if self._settings.serves_service_metrics else ()),
             "--run-dir", str(self._folders.run),
+            "--host-dirs", str(self._folders.data), str(self._settings.volumes_for(self._folders.data)),
             "--backups-dir", str(volumes.backups_dir),
             *(() if floor_bytes is None else ("--floor-bytes", str(floor_bytes))),
             "--unlock-keys-fd", str(self._lock.keys.fileno()),

@@ -52,6 +52,15 @@ async def _pieces(backend: Backend) -> AsyncGenerator[bytes, None]:
         await backend.clock.sleep(RETRY_S)
 
 
+async def note_daily(request: web.Request) -> web.Response:
+    """Tells this host's daemon that a daily backup was written to the query's ``directory``."""
+    directory = request.query.get("directory", "")
+    if not directory.startswith("/") or "\0" in directory:
+        raise InvalidArgument("the directory of the daily backups must be an absolute path")
+    await request.app[BACKEND].node.note_daily_backup(directory)
+    return web.Response(status=204)
+
+
 async def restore(request: web.Request) -> web.Response:
     """Starts a swarm on this node from the backup in the body."""
     content = bytearray()
@@ -63,7 +72,7 @@ async def restore(request: web.Request) -> web.Response:
 
 
 async def restore_swarm(request: web.Request, content: bytes, *, hosts_lost: bool = False) -> str:
-    """Starts a swarm from a decrypted backup, with the options in the request's query. Returns the node's ID."""
+    """Starts a swarm from a backup, with the options in the request's query. Returns the node's ID."""
     backend = request.app[BACKEND]
     options = InitOptions(
         advertise_addr=request.query.get("advertise-addr", ""),
@@ -83,5 +92,6 @@ async def restore_swarm(request: web.Request, content: bytes, *, hosts_lost: boo
 
 ROUTES = (
     Route("GET", "/pyswarm/swarm/backup", backup),
+    Route("POST", "/pyswarm/swarm/backup/daily", note_daily),
     Route("POST", "/pyswarm/swarm/restore", restore),
 )

@@ -86,6 +86,12 @@ async def recovery_key(request: web.Request) -> web.Response:
     return json_response({"RecoveryKey": (await control.call(calls.READ_RECOVERY_KEY, pb.Empty())).key})
 
 
+async def known_recovery_key(request: web.Request) -> web.Response:
+    """Returns the recovery key for a daily backup, or an empty key if nobody has been shown it yet."""
+    control = await request.app[BACKEND].control()
+    return json_response({"RecoveryKey": (await control.call(calls.READ_KNOWN_RECOVERY_KEY, pb.Empty())).key})
+
+
 async def restore_from_store(request: web.Request) -> web.Response:
     """Restores a swarm on this node from the swarm's newest undamaged backup in an S3 store."""
     source = convert(decode_json(await request.read()), _Source, "store")
@@ -150,6 +156,7 @@ ROUTES = (
     Route("POST", "/pyswarm/backup-stores/add", add),
     Route("DELETE", "/pyswarm/backup-stores/{name}", remove),
     Route("GET", "/pyswarm/recovery-key", recovery_key),
+    Route("GET", "/pyswarm/recovery-key/known", known_recovery_key),
     Route("POST", "/pyswarm/swarm/restore-from-store", restore_from_store),
     Route("GET", "/pyswarm/swarm/recovery", recovery_plan),
     Route("POST", "/pyswarm/swarm/recover", recover),

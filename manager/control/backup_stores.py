@@ -10,8 +10,10 @@ from msgspec.structs import replace
 from pyswarm.common.backupstores import swarm_backups
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url, parse_credentials, parse_s3_url
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InUse, InvalidArgument, PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret
 from pyswarm.common.types.backup import Backup
@@ -31,6 +33,8 @@ from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
+log = get_logger("control")
+
 MAX_STORES = 10
 #: How long the test of a new store may take. The caller waits longer.
 PROBE_TIMEOUT_S = 20.0
@@ -38,7 +42,7 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 
 
 class BackupStoreControl(ControlHandlers):
-    """Handles the calls that add, list and remove S3 backup stores, and the call that reads the recovery key. Runs
+    """Handles the calls that add, list and remove S3 backup stores, and the calls that read the recovery key. Runs
     on the leader only.
 
     ``statuses`` returns the state of each backup store, as the leader's ``StoreSync`` knows it.
@@ -60,10 +64,34 @@ class BackupStoreControl(ControlHandlers):
     @handles(calls.READ_RECOVERY_KEY)
     async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
         """Returns the key that decrypts the backups of this swarm's volumes, and the backups of the swarm's state
-        in S3 backup stores.
+        in S3 backup stores. It records that the key was shown, after which the key encrypts the daily backups too.
         """
         await self._raft.read_barrier()
-        return pb.RecoveryKey(key=recovery_key_of(self._store.view))
+        key = recovery_key_of(self._store.view)
+        if not stores_of(self._store.view).was_key_shown and self._store.can_store(previous_release.NEW_FORMAT):
+            try:
+                await self._store.update(
+                    lambda tx: self._set_stores(tx, stores_of(tx.view).stores), reason="show recovery key"
+                )
+            except PyswarmError as exc:
+                # The key is needed most when the swarm is in trouble. The status goes on asking for it.
+                log.warning("cannot record that the recovery key was shown", reason=str(exc))
+        return pb.RecoveryKey(key=key)
+
+    @handles(calls.READ_KNOWN_RECOVERY_KEY)
+    async def known_recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
+        """Returns the recovery key for a daily backup, or an empty key if nobody has been shown it yet."""
+        await self._raft.read_barrier()
+        known = stores_of(self._store.view)
+        return pb.RecoveryKey(key=known.recovery_key if known.is_key_known else "")
+
+    def _set_stores(self, tx: Transaction, stores: tuple[BackupStore, ...]) -> None:
+        """Sets the swarm's backup stores, and records that the recovery key was shown if the swarm can store that.
+        A swarm that gets or had a store has shown the key.
+        """
+        cluster, is_recorded = present_cluster(tx.view), self._store.can_store(previous_release.NEW_FORMAT)
+        changed = replace(cluster.backup_stores, stores=stores, was_key_shown=is_recorded)
+        tx.update(replace(cluster, backup_stores=changed))
 
     @handles(calls.ADD_BACKUP_STORE)
     async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
@@ -89,7 +117,7 @@ class BackupStoreControl(ControlHandlers):
             _check_addition(tx.view, new)
             stores = {store.name: store for store in stores_of(tx.view).stores}
             stores[name] = replace(new, created_at=stores[name].created_at if name in stores else tx.now)
-            _set_stores(tx, tuple(stores.values()))
+            self._set_stores(tx, tuple(stores.values()))
 
         await self._store.update(build, reason="add backup store")
         return pb.RecoveryKey(key=key)
@@ -129,7 +157,7 @@ class BackupStoreControl(ControlHandlers):
         def build(tx: Transaction) -> None:
             removed = require_store(tx.view, name)
             _refuse_used(tx.view, name, force=request.force)
-            _set_stores(tx, tuple(store for store in stores_of(tx.view).stores if store != removed))
+            self._set_stores(tx, tuple(store for store in stores_of(tx.view).stores if store != removed))
 
         await self._store.update(build, reason="remove backup store")
         # The records may be too many for one change.
@@ -187,8 +215,3 @@ def _test_bucket_rights(bucket: ObjectStore) -> None:
             raise FailedPrecondition("the store does not return what was written to it")
     finally:
         bucket.delete(key)
-
-
-def _set_stores(tx: Transaction, stores: tuple[BackupStore, ...]) -> None:
-    cluster = present_cluster(tx.view)
-    tx.update(replace(cluster, backup_stores=replace(cluster.backup_stores, stores=stores)))

@@ -361,6 +361,7 @@ RECOVER_VOLUMES = ObjectCall(
     "RecoverVolumes", pb.RecoveryRequest, WRITE, "admin", _REMOVE_TIMEOUT_S, returns=RecoveryPlan
 )
 READ_RECOVERY_KEY = Call("ReadRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT, "admin")
+READ_KNOWN_RECOVERY_KEY = Call("ReadKnownRecoveryKey", pb.Empty, pb.RecoveryKey, IDEMPOTENT, "admin")
 LIST_DOMAINS = ListCall("ListDomains", pb.ListDomainsRequest, READ, None, returns=DomainStatus, large_reply=True)
 GET_DOMAIN_CA = Call("GetDomainCA", pb.Empty, pb.DomainCA, IDEMPOTENT, None, always_fail_over=True)
 RENEW_DOMAIN = Call("RenewDomain", pb.RenewDomainRequest, pb.WarningsReply, WRITE, "operator")

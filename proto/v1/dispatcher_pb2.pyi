@@ -30,7 +30,7 @@ class Peer(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., addr: _Optional[str] = ...) -> None: ...
 
 class SessionMessage(_message.Message):
-    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning", "volumes")
+    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning", "volumes", "daily_backup_elsewhere")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     MANAGERS_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,7 @@ class SessionMessage(_message.Message):
     ETCD_REFUSAL_FIELD_NUMBER: _ClassVar[int]
     NAT_WARNING_FIELD_NUMBER: _ClassVar[int]
     VOLUMES_FIELD_NUMBER: _ClassVar[int]
+    DAILY_BACKUP_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
     session_id: str
     node: bytes
     managers: _containers.RepeatedCompositeFieldContainer[Peer]
@@ -51,7 +52,8 @@ class SessionMessage(_message.Message):
     etcd_refusal: str
     nat_warning: str
     volumes: VolumeOrders
-    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ..., volumes: _Optional[_Union[VolumeOrders, _Mapping]] = ...) -> None: ...
+    daily_backup_elsewhere: bool
+    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ..., volumes: _Optional[_Union[VolumeOrders, _Mapping]] = ..., daily_backup_elsewhere: _Optional[bool] = ...) -> None: ...
 
 class VolumeOrders(_message.Message):
     __slots__ = ("trash_s", "recorded", "claimed")
@@ -64,12 +66,14 @@ class VolumeOrders(_message.Message):
     def __init__(self, trash_s: _Optional[int] = ..., recorded: _Optional[_Iterable[str]] = ..., claimed: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("session_id", "description")
+    __slots__ = ("session_id", "description", "has_daily_backup")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    HAS_DAILY_BACKUP_FIELD_NUMBER: _ClassVar[int]
     session_id: str
     description: bytes
-    def __init__(self, session_id: _Optional[str] = ..., description: _Optional[bytes] = ...) -> None: ...
+    has_daily_backup: bool
+    def __init__(self, session_id: _Optional[str] = ..., description: _Optional[bytes] = ..., has_daily_backup: _Optional[bool] = ...) -> None: ...
 
 class HeartbeatReply(_message.Message):
     __slots__ = ("period_ms",)

@@ -90,6 +90,16 @@ class RestoreRequest(_message.Message):
     data_path_addr: str
     def __init__(self, piece: _Optional[bytes] = ..., advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., force: _Optional[bool] = ..., hosts_lost: _Optional[bool] = ..., data_path_addr: _Optional[str] = ...) -> None: ...
 
+class NoteDailyBackupRequest(_message.Message):
+    __slots__ = ("directory",)
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    directory: str
+    def __init__(self, directory: _Optional[str] = ...) -> None: ...
+
+class NoteDailyBackupReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class JoinRequest(_message.Message):
     __slots__ = ("remote_addrs", "token", "advertise_addr", "listen_addr", "availability", "data_path_addr", "moves_in")
     REMOTE_ADDRS_FIELD_NUMBER: _ClassVar[int]

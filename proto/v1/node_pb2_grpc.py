@@ -55,6 +55,11 @@ class NodeControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.RestoreRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.InitReply.FromString,
                 _registered_method=True)
+        self.NoteDailyBackup = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/NoteDailyBackup',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.NoteDailyBackupRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.NoteDailyBackupReply.FromString,
+                _registered_method=True)
         self.Advertise = channel.unary_unary(
                 '/pyswarm.v1.NodeControl/Advertise',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.AdvertiseRequest.SerializeToString,
@@ -136,6 +141,13 @@ class NodeControlServicer:
 
     def Restore(self, request_iterator, context):
         """Starts a swarm from a backup, with this node as its only manager.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def NoteDailyBackup(self, request, context):
+        """Says where on this host a daily backup of the swarm was written.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -237,6 +249,11 @@ def add_NodeControlServicer_to_server(servicer, server):
                     servicer.Restore,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.RestoreRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.InitReply.SerializeToString,
+            ),
+            'NoteDailyBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.NoteDailyBackup,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.NoteDailyBackupRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.NoteDailyBackupReply.SerializeToString,
             ),
             'Advertise': grpc.unary_unary_rpc_method_handler(
                     servicer.Advertise,
@@ -403,6 +420,33 @@ class NodeControl:
             '/pyswarm.v1.NodeControl/Restore',
             pyswarm_dot_proto_dot_v1_dot_node__pb2.RestoreRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_node__pb2.InitReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def NoteDailyBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/NoteDailyBackup',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.NoteDailyBackupRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.NoteDailyBackupReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -29,6 +29,7 @@ def swarm() -> Iterator[Cluster]:
         lab.up(3)
         cluster = Cluster(lab, hosts=3, managers=1)
         cluster.create()
+        lab.sh("h1", "pyswarm", "backup", "key")  # as 'swarm init' does in a terminal
         yield cluster
 
 

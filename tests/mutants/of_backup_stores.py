@@ -5,6 +5,7 @@ from safeguard import Mutant, safeguard
 _RELAY = "component/manager/volume_data/backupstores/test_relay.py"
 _CATALOG = "unit/manager/volume_data/backups/test_catalog.py"
 _DAMAGE = "unit/manager/volume_data/backups/test_damage.py"
+_DAILY, _DAILY_API = "component/daemon/test_daily_backups.py", "component/manager/cluster/test_daily_backup.py"
 _STORES = "unit/common/test_backupstores.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -95,5 +96,93 @@ MUTANTS: tuple[Mutant, ...] = (
         " + backup.is_repository_damaged",
         "",
         f"{_DAMAGE}::test_damage_ends_a_repository_and_each_backup_in_it_is_read",
+    ),
+    safeguard(
+        "daily-key-never-shown",
+        "no daily backup is encrypted with a key that nobody was shown",
+        "BackupStoreControl.known_recovery_key",
+        ' if known.is_key_known else ""',
+        "",
+        _DAILY_API,
+    ),
+    safeguard(
+        "daily-backup-in-clear-text",
+        "the daily backup is encrypted once the key has been shown",
+        "_key_of_backup",
+        "if daily:",
+        "if False:",
+        _DAILY_API,
+    ),
+    safeguard(
+        "daily-files-with-unseen-key",
+        "a manager encrypts no file with a key that nobody was shown",
+        "daily_key_of",
+        "if cluster.backup_stores.is_key_known:",
+        "if True:",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-key-despite-autolock",
+        "autolock takes the recovery key off the disk",
+        "DailyBackups.protect_with",
+        "_remove(self._key, self._handed_over)",
+        "pass",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-key-from-before-autolock",
+        "a starting manager does not act on settings that are older than its disk",
+        "DailyBackupLock.settle",
+        "if cluster.version.index < self._keys.as_of:",
+        "if False:",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-last-backup-given-up",
+        "a demoted host keeps its backups until another manager has a backup",
+        "DailyBackupWatch.settle",
+        "if is_elsewhere:",
+        "if True:",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-key-on-a-worker",
+        "a demoted host gives up the key and the clear text",
+        "DailyBackupWatch.settle",
+        "self._backups.give_up()",
+        "pass",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-files-of-other-swarms",
+        "the backups of another swarm are never touched",
+        "_files",
+        "if header.cluster_id == cluster_id:",
+        "if True:",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-last-manager-trusts-others",
+        "a manager that may be the last does not rely on the others' backups",
+        "after_leaving",
+        "if may_be_last:",
+        "if False:",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-key-by-any-path",
+        "a file cannot name the path of its key",
+        "opened_with_own_key",
+        "if header.cluster_id.isalnum():",
+        "if True:",
+        _DAILY,
+    ),
+    safeguard(
+        "daily-backup-of-a-lost-manager",
+        "the backup of a manager that is gone does not count",
+        "Dispatcher._hung_up",
+        "self._note_daily_backup(session, False)",
+        "pass",
+        _DAILY_API,
     ),
 )

@@ -33,6 +33,7 @@ class FakeNode:
         self.detached: list[str] = []
         self.inits: list[InitOptions] = []
         self.restored: list[tuple[bytes, InitOptions]] = []
+        self.daily_directory = ""
         self.leave_warnings: tuple[str, ...] = ()
         self.maps: dict[str, NetworkMap] = {}
         self.unlock_key = b""
@@ -141,6 +142,9 @@ class FakeNode:
     async def advertise(self, addr: str) -> str:
         self.state = replace(self.state, addr=addr or self.state.addr)
         return self.state.addr
+
+    async def note_daily_backup(self, directory: str) -> None:
+        self.daily_directory = directory
 
     async def unlock(self, key: str) -> None:
         if parse_unlock_key(key) != self.unlock_key:

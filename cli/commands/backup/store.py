@@ -2,6 +2,7 @@
 key``, which prints the key that decrypts the backups.
 """
 
+import sys
 from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
@@ -60,12 +61,27 @@ def _print_warnings(stores: list[dict[str, Any]]) -> None:
 @click.option("--quiet", "-q", is_flag=True, help="Only display the key")
 @pass_client
 def key(client: Client, quiet: bool) -> None:
-    """Print the recovery key, which opens every backup of this swarm."""
+    """Print the recovery key, which opens every backup of this swarm.
+
+    From then on, the key encrypts the managers' daily backups too, so keep it outside the swarm.
+    """
     text = client.get("/pyswarm/recovery-key")["RecoveryKey"]
     if quiet:
         emit(text)
     else:
         print_key(text)
+
+
+def print_key_to_terminal(client: Client) -> None:
+    """Prints the swarm's recovery key, which decrypts its backups, if the output is a terminal. Otherwise it names
+    the command that prints the key.
+
+    The key gives access to all secrets, so it must not get into the log of a script.
+    """
+    if sys.stdout.isatty():
+        print_key(client.get("/pyswarm/recovery-key")["RecoveryKey"])
+    else:
+        emit("Keep the recovery key outside the swarm: 'pyswarm backup key' prints it.")
 
 
 def print_key(text: str) -> None:

@@ -1,6 +1,5 @@
 """``pyswarm swarm backup`` and ``pyswarm swarm restore``."""
 
-import re
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
@@ -15,20 +14,22 @@ from pyswarm.cli.commands.swarm.lock import print_unlock_command
 from pyswarm.cli.commands.swarm.restore_from_store import restore_from_store
 from pyswarm.cli.commands.user import print_users
 from pyswarm.cli.parsing.base import command, pass_client
-from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input, with_line_feeds
-from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.output_files import write_file
-from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
+from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup, head_of
+from pyswarm.common.backupstores.daily_backups import FILE_NAME, BackupKey, encrypt_clear_files
 from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.s3_settings import is_s3_url
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.security.encrypted_backup import decrypt_backup, encrypt_backup, encryption_header_of
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.text_files import is_utf16
 
 _PASSPHRASE = click.option("--passphrase-file", metavar="FILE", help="File with a passphrase for the backup")
 _BYTE_ORDER_MARK = "\ufeff"
-_NAME = re.compile(r"swarm-\d{8}-\d{6}\.backup")
 
 
 def name_at(moment: datetime) -> str:
@@ -43,7 +44,7 @@ def outdated(names: Iterable[str], made: str, keep: int) -> list[str]:
     Other files are never returned. Backups with later names than ``made`` are neither returned nor counted: files
     from a clock that was ahead must not displace new backups.
     """
-    others = sorted(name for name in names if _NAME.fullmatch(name) and name < made)
+    others = sorted(name for name in names if FILE_NAME.fullmatch(name) and name < made)
     return others[: max(0, len(others) - keep + 1)]
 
 
@@ -57,22 +58,29 @@ def outdated(names: Iterable[str], made: str, keep: int) -> list[str]:
 @click.option(
     "--keep", type=click.IntRange(min=1), metavar="N", help="In a DIRECTORY, remove all but the newest N backups"
 )
+@click.option("--daily", is_flag=True, help="Make this host's daily backup in a DIRECTORY, as its timer does")
 @pass_client
-def backup(client: Client, path: str, passphrase_file: str | None, keep: int | None) -> None:
+def backup(client: Client, path: str, passphrase_file: str | None, keep: int | None, daily: bool) -> None:
     """Save the swarm to a file, which 'pyswarm swarm restore' reads.
 
     To be run on a manager. The file has services, tasks, networks, nodes, secrets and configs, tokens and the CA's
     key. Guard it: all of that is in clear text, unless you give a passphrase or the swarm locks its managers. Then
-    the unlock key of this moment opens the file. Data in volumes is not in it.
+    the unlock key of this moment opens the file. Otherwise, a daily backup is encrypted with the recovery key,
+    once that key has been shown. Data in volumes is not in the file.
     """
     target = Path(path)
     in_folder = path != "-" and strict_path.is_dir(target)
-    if keep is not None and not in_folder:
-        raise UsageError(f"--keep needs a directory, and {path} is not one")
+    if (keep is not None or daily) and not in_folder:
+        raise UsageError(f"{'--daily' if daily else '--keep'} needs a directory, and {path} is not one")
+    if daily and not client.host.endpoint.url.startswith("unix://"):
+        raise UsageError("--daily makes a host's own backup: run it on that manager")
     if path == "-" and sys.stdout.isatty():
         raise UsageError("a backup cannot be written to a terminal: give a file, or use '|'")
     client.host.announce()
-    content = _encrypted(client, _received(client), passphrase_file)
+    content, now = _received(client), datetime.now(UTC)
+    cluster_id = head_of(content).cluster_id if daily else ""
+    if (key := _key_of_backup(client, passphrase_file, daily=daily)) is not None:
+        content = encrypt_backup(content, key.text, key.kind, now.timestamp(), cluster_id)
     if path == "-":
         try:
             sys.stdout.buffer.write(content)
@@ -83,32 +91,40 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
             raise CliError(f"cannot write the backup: {exc.strerror}") from exc
         return
     if in_folder:
-        target /= name_at(datetime.now(UTC))
+        target /= name_at(now)
     try:
         write_file(target, content)
         if keep is not None:
             for name in outdated([file.name for file in target.parent.iterdir()], target.name, keep):
                 (target.parent / name).unlink()
+        if daily and key is not None:
+            encrypt_clear_files(target.parent, cluster_id, key, now.timestamp())
     except OSError as exc:
         raise CliError(f"cannot write {exc.filename or target}: {exc.strerror}") from exc
+    if daily:
+        client.post("/pyswarm/swarm/backup/daily", None, directory=str(target.parent.resolve()))
     emit(str(target))
 
 
-def _encrypted(client: Client, content: bytes, passphrase_file: str | None) -> bytes:
-    """Returns the backup encrypted with the passphrase in the file, or else with the swarm's unlock key. Returns
-    it unchanged if there is neither.
+def _key_of_backup(client: Client, passphrase_file: str | None, *, daily: bool) -> BackupKey | None:
+    """Returns the key that encrypts a backup: the passphrase in the file, or else the swarm's unlock key, or else
+    for a daily backup the recovery key if it has been shown. Returns None if there is no such key.
     """
-    given = _without_mark(_passphrase_in(passphrase_file))
-    if passphrase_file is not None and not given:
-        raise CliError(f"{passphrase_file} is empty")
-    passphrase = given or client.get("/swarm/unlockkey")["UnlockKey"]
-    if not passphrase:
-        return content
-    # Imported here, as it takes a while and most backups are plain.
-    from pyswarm.common.security.encrypted_backup import encrypt_backup
-
-    made_at_s = datetime.now(UTC).timestamp()
-    return encrypt_backup(content, passphrase, "passphrase" if given else "unlock key", made_at_s)
+    if passphrase_file is not None:
+        if not (given := _without_mark(_passphrase_in(passphrase_file))):
+            raise CliError(f"{passphrase_file} is empty")
+        return BackupKey("passphrase", given)
+    if unlock_key := client.get("/swarm/unlockkey")["UnlockKey"]:
+        return BackupKey("unlock key", unlock_key)
+    if daily:
+        # A leader of the previous release does not know whether the key has been shown.
+        with suppress(Unsupported):
+            if recovery_key := client.get("/pyswarm/recovery-key/known")["RecoveryKey"]:
+                return BackupKey("recovery key", recovery_key)
+        warn(
+            None, ["this backup is in clear text, as nobody has saved the recovery key: run 'pyswarm backup key'"]
+        )
+    return None
 
 
 def _decrypted(content: bytes, name: str, passphrase_file: str | None) -> bytes:
@@ -118,16 +134,17 @@ def _decrypted(content: bytes, name: str, passphrase_file: str | None) -> bytes:
     """
     if not content.startswith(ENCRYPTED_MAGIC):
         return content
-    from pyswarm.common.security.encrypted_backup import decrypt_backup, encryption_header_of
-
     try:
         lock = encryption_header_of(content, name)
         passphrase = _passphrase_in(passphrase_file)
         if lock is not None and not passphrase:
             made_on = datetime.fromtimestamp(lock.made_at_s, UTC)
-            needed = f"{name} is encrypted: it needs its {lock.opened_by} of {made_on:%Y-%m-%d %H:%M} UTC"
+            key, file_option = f"its {lock.opened_by} of {made_on:%Y-%m-%d %H:%M} UTC", "--passphrase-file"
+            if lock.opened_by == "recovery key":
+                key, file_option = "the swarm's recovery key", "--recovery-key-file"
+            needed = f"{name} is encrypted: it needs {key}"
             if not sys.stdin.isatty():
-                raise CliError(f"{needed}, in a file that --passphrase-file names")
+                raise CliError(f"{needed}, in a file that {file_option} names")
             passphrase = click.prompt(needed, hide_input=True, err=True)
         if lock is not None and lock.opened_by == "recovery key":
             passphrase = parse_recovery_key(_without_mark(passphrase))
@@ -186,7 +203,7 @@ def _check(content: bytes, name: str) -> None:
 @click.argument("path", metavar="FILE|-|s3://HOST/BUCKET")
 @_PASSPHRASE
 @click.option("--s3-key-file", metavar="FILE", help="For a store: file with its key, as ACCESS_KEY:SECRET_KEY")
-@click.option("--recovery-key-file", metavar="FILE", help="For a store: file with the recovery key")
+@click.option("--recovery-key-file", metavar="FILE", help="File with the recovery key")
 @click.option("--advertise-addr", metavar="ADDR", default="", help='Advertised address ("<ip|interface>[:port]")')
 @click.option(
     "--data-path-addr", metavar="ADDR", default="", help='Address for data path traffic ("<ip|interface>")'
@@ -208,7 +225,8 @@ def restore(
     """Start a swarm again from a backup, with this node as its only manager.
 
     To be run on a host that is in no swarm, and only when no manager of the swarm is left. If the file is
-    encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made. From
+    encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made. For
+    a daily backup it asks for the recovery key, unless this host has kept that key as a manager. From
     a backup store it takes the newest backup, and asks for the recovery key.
     """
     given = {
@@ -222,10 +240,13 @@ def restore(
         if passphrase_file is not None:
             raise UsageError("a store's backups have no passphrase: use --recovery-key-file")
         node_id = restore_from_store(client, path, s3_key_file, recovery_key_file, query)
-    elif s3_key_file is not None or recovery_key_file is not None:
-        raise UsageError("--s3-key-file and --recovery-key-file need the URL of a store, which begins with s3://")
+    elif s3_key_file is not None:
+        raise UsageError("--s3-key-file needs the URL of a store, which begins with s3://")
+    elif passphrase_file is not None and recovery_key_file is not None:
+        raise UsageError("--passphrase-file and --recovery-key-file are incompatible")
     else:
-        node_id = client.post("/pyswarm/swarm/restore", _read_backup(path, passphrase_file), **query)
+        key_file = recovery_key_file if passphrase_file is None else passphrase_file
+        node_id = _restore_from_file(client, path, key_file, query)
     emit(f"Swarm restored: current node ({node_id}) is its only manager.\n")
     emit("Nodes that knew a manager at this host's address rejoin automatically. On others:\n")
     print_join_command(client, "worker")
@@ -240,11 +261,29 @@ def restore(
         emit("    pyswarm backup recover\n")
 
 
-def _read_backup(path: str, passphrase_file: str | None) -> bytes:
+def _restore_from_file(client: Client, path: str, key_file: str | None, query: dict[str, str]) -> str:
+    """Restores the swarm from a file, and returns the node's ID. Without ``key_file``, a daily backup first goes
+    to the daemon as it is, because the host may have its key.
+    """
     try:
         content = read_input(path, MAX_BACKUP_BYTES)
     except OSError as exc:
         raise CliError(f"cannot read {path}: {exc.strerror}") from exc
-    content = _decrypted(content, path, passphrase_file)
+    if key_file is None and _host_may_have_key(content):
+        try:
+            return str(client.post("/pyswarm/swarm/restore", content, **query))
+        except DaemonError as exc:
+            if ErrorCause.NEEDS_KEY not in exc.causes:
+                raise
+    content = _decrypted(content, path, key_file)
     _check(content, path)
-    return content
+    return str(client.post("/pyswarm/swarm/restore", content, **query))
+
+
+def _host_may_have_key(content: bytes) -> bool:
+    """Returns whether the content is a daily backup that is encrypted with the recovery key."""
+    try:
+        header = encryption_header_of(content)
+    except InvalidArgument:
+        return False
+    return header is not None and header.opened_by == "recovery key" and bool(header.cluster_id)

@@ -10,6 +10,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DEFAULT_SOCKET
+from pyswarm.cli.commands.backup.store import print_key_to_terminal
 from pyswarm.cli.commands.swarm.ca import EXTERNAL_CA, external_ca_option
 from pyswarm.cli.commands.swarm.lock import print_unlock_command
 from pyswarm.cli.commands.swarm.policy import apply_policy, policy_options
@@ -211,6 +212,7 @@ def init(client: Client, **given: Any) -> None:
     emit("    docker context use pyswarm\n")
     if given["autolock"]:
         print_unlock_command(client)
+    print_key_to_terminal(client)
 
 
 @command("join", "pyswarm swarm join --token SWMTKN-1-... 192.0.2.1:2377")

@@ -26,6 +26,7 @@ _KINDS = {
     "userca": "user-ca",
     "backupstore": "backup-store",
     "recoverykey": "recovery-key",
+    "knownrecoverykey": "recovery-key",
 }
 MAX_NAME_CHARS = 128
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, Containment
@@ -283,7 +284,14 @@ class StatusCollector:
             can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)
         with checks.running(Check.OPERATIONS):
             operations = running_operations(view, self._progress_of)
-        return replace(swarm_status(view, facts, checks), can_rebalance=can_rebalance, operations=operations)
+        return replace(
+            swarm_status(view, facts, checks),
+            can_rebalance=can_rebalance,
+            operations=operations,
+            recovery_key_unseen=no_leader is None
+            and view is self._store.view
+            and _awaits_showing_key(self._store),
+        )
 
     async def _explain_placements(
         self, view: View, services: list[ServiceHealth], slices: Slices, checks: Checks
@@ -302,3 +310,13 @@ class StatusCollector:
                     found[task.service_id] = why_task(task, snapshot)
                 await slices.pause()
         return found
+
+
+def _awaits_showing_key(store: Store) -> bool:
+    """Returns whether showing the recovery key would now turn on the encryption of the daily backups. It would not
+    while a manager runs the previous release, because the swarm cannot record it then.
+    """
+    cluster = store.view.cluster
+    if cluster is None or cluster.unlock_key or cluster.backup_stores.is_key_known:
+        return False
+    return store.can_store(previous_release.NEW_FORMAT)

@@ -31,6 +31,7 @@ from pyswarm.common.types import (
     SECOND_NS,
     ClusterSpec,
     NodeDescription,
+    NodeRole,
     NodeState,
     Volume,
     timestamp,
@@ -254,6 +255,7 @@ class Dispatcher:
         old = self._sessions.get(node_id)
         if old is not None:
             old.end(None)
+            self._note_daily_backup(old, False)
         session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked, public_addr=public)
         self._withdrawals.opened(node_id)
         self._liveness.opened(node_id, probed_host(peer_host, underlay_addr, request.local_addrs))
@@ -276,19 +278,36 @@ class Dispatcher:
         self._require_active()
         self.conflicts.report(node_id, addr, hostname)
 
-    async def heartbeat(self, node_id: str, session_id: str, description: bytes) -> float:
-        """Notes that the node is alive, and stores its description if it sent one.
+    async def heartbeat(
+        self, node_id: str, session_id: str, description: bytes, *, has_daily_backup: bool = False
+    ) -> float:
+        """Notes that the node is alive and whether it has a daily backup, and stores its description if it sent
+        one.
 
         Returns the seconds until the node's next heartbeat is expected.
         """
         session = self._require_session(node_id, session_id)
         self._heard(node_id)
         self._heartbeats.inc()
+        self._note_daily_backup(session, has_daily_backup)
         if description:
             await self._store_description(
                 session, with_public_addr(decode_description(description), session.public_addr)
             )
         return self._period_s()
+
+    def _note_daily_backup(self, session: AgentSession, has_daily_backup: bool) -> None:
+        """Notes whether a session's host has a daily backup, and tells the nodes if that is news."""
+        if session.has_daily_backup != has_daily_backup:
+            session.has_daily_backup = has_daily_backup
+            for other in self._sessions.values():
+                other.message_ready.set()
+
+    def _has_daily_backup_elsewhere(self, node_id: str) -> bool:
+        """Returns whether a connected manager other than the node has a daily backup of the swarm."""
+        others = (n for n in self._store.view.nodes.managers() if n.id != node_id)
+        sessions = (self._sessions.get(n.id) for n in others if n.spec.role is NodeRole.MANAGER)
+        return any(session is not None and session.has_daily_backup for session in sessions)
 
     async def _store_description(self, session: AgentSession, given: NodeDescription) -> None:
         def build(tx: Transaction) -> None:
@@ -467,6 +486,7 @@ class Dispatcher:
         session = self._sessions.pop(node_id, None)
         if session is not None:
             session.end(error)
+            self._note_daily_backup(session, False)
             self._update_gauges()
 
     def _fell_silent(self, node_id: str) -> None:
@@ -482,6 +502,7 @@ class Dispatcher:
             return
         del self._sessions[session.node_id]
         session.end(SessionInvalid("the session's stream was closed; open a new one"))
+        self._note_daily_backup(session, False)
         self._liveness.hung_up(session.node_id, self._clock.monotonic())
         self._check()
         self._update_gauges()
@@ -531,6 +552,7 @@ class Dispatcher:
             etcd_refusal=refusal,
             root_ca=roots_for(cluster, node),
             nat_warning=unencrypted_warning(node.underlay_addr, session.public_addr) if is_cut_off else "",
+            daily_backup_elsewhere=self._has_daily_backup_elsewhere(node.id),
             volumes=pb.VolumeOrders(
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),

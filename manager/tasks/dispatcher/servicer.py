@@ -53,7 +53,9 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
         """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
-            period_s = await self._dispatcher.heartbeat(node_id, request.session_id, request.description)
+            period_s = await self._dispatcher.heartbeat(
+                node_id, request.session_id, request.description, has_daily_backup=request.has_daily_backup
+            )
             return pb.HeartbeatReply(period_ms=round(period_s * 1000))
 
     async def Assignments(

@@ -63,6 +63,8 @@ class AgentSession:
         self.is_locked = is_locked
         #: The address of the node's router, if it is behind NAT.
         self.public_addr = public_addr
+        #: Whether the last heartbeat said that the host has a daily backup of the swarm.
+        self.has_daily_backup = False
         #: Set when the session message may differ from the last one sent, and at the end.
         self.message_ready = asyncio.Event()
         self.feed: Feed | None = None

@@ -47,6 +47,7 @@ async def test_a_swarm_can_be_initialized_joined_and_left(rig: Rig) -> None:
     assert out.startswith(f"Swarm initialized: current node ({node_id}) is now a manager.\n\nTo add a worker")
     assert f"\n    pyswarm swarm join --token {token} 10.99.0.1:2377\n" in out
     assert f"docker context create pyswarm --docker host={rig.host}" in out
+    assert out.endswith("'pyswarm backup key' prints it.\n")
     assert await pyswarm(rig, "swarm", "join-token", "-q", "worker") == f"{token}\n"
     rotated = await pyswarm(rig, "swarm", "join-token", "--rotate", "worker")
     assert "Successfully rotated worker join token." in rotated

@@ -1,4 +1,4 @@
-"""After the steps, the keys of a manager and of an earlier daily backup open nothing new."""
+"""After the steps, the keys of a manager and of an earlier daily backup with its recovery key open nothing new."""
 
 import re
 import sys
@@ -26,6 +26,7 @@ from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.csr import new_key_and_request
+from pyswarm.common.security.encrypted_backup import decrypt_backup
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Cluster
 from pyswarm.common.types.backup_store import BackupStore
@@ -145,7 +146,8 @@ def test_the_keys_of_a_manager_and_of_a_daily_backup_open_nothing_new(
     certificate_of_ann = (swarm.directory / "ann/cert.pem").read_text()
     page.run("pyswarm user update")
     assert (swarm.directory / "ann/cert.pem").read_text() != certificate_of_ann
-    view, held = state_of(decode_backup(daily_backup(swarm).read_bytes(), "backup"), SystemClock())
+    stolen = decrypt_backup(daily_backup(swarm).read_bytes(), pyswarm(swarm, "backup", "key", "-q").strip())
+    view, held = state_of(decode_backup(stolen, "backup"), SystemClock())
     (old_store,), recovery_key = held.backup_stores.stores, held.backup_stores.recovery_key
     old_chain = view.domain_certificates.find(DOMAIN).issued.chain
     assert newest_in(swarm, old_store, recovery_key).join_tokens == held.join_tokens, "the file opens the store"

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+from pathlib import Path
 
 import pytest
 from lab.names import lab_of
@@ -12,6 +13,7 @@ from support.runbook import Runbook
 from support.s3_server import ACCESS_KEY, SECRET_KEY, S3Server, serving_on_switch
 from support.volume_commands import pyswarm, refused
 
+from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC
 from pyswarm.overlay.linux.netns import entered
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
@@ -60,7 +62,10 @@ def restore_from_s3(swarm: CreatedSwarm, page: Runbook) -> None:
 
 
 def restore_from_a_file(swarm: CreatedSwarm, page: Runbook) -> None:
-    pyswarm(swarm, "swarm", "backup", str(swarm.directory / "swarm.backup"))
+    """Restores a daily backup, which is encrypted, on the manager that has written it."""
+    daily = Path(pyswarm(swarm, "swarm", "backup", "--daily", str(swarm.directory)).strip())
+    assert daily.read_bytes().startswith(ENCRYPTED_MAGIC)
+    shutil.copy(daily, swarm.directory / "swarm.backup")
     pyswarm(swarm, "config", "create", "later", "/etc/hostname")
     swarm.write("after the backup")
     page.run("pyswarm swarm leave")

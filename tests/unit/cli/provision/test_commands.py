@@ -135,9 +135,10 @@ def test_the_recovery_key_is_shown_on_a_terminal_only(
     is_terminal: bool, hosts: list[FakeHost], capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdout.isatty", lambda: is_terminal)
-    run(create.create, hosts[:1])
-    printed = "".join(capsys.readouterr())
-    assert ("PYSWARM-RECOVERY-" in printed, "pyswarm backup key" in printed) == (is_terminal, not is_terminal)
+    for command in (create.create, upgrade.upgrade):
+        run(command, hosts[:1])
+        printed = "".join(capsys.readouterr())
+        assert ("PYSWARM-RECOVERY-" in printed, "pyswarm backup key" in printed) == (is_terminal, not is_terminal)
 
 
 def test_create_says_who_is_told_of_problems(swarm: FakeSwarm, hosts: list[FakeHost], capsys: Capture) -> None:

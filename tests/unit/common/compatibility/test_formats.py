@@ -37,6 +37,7 @@ from pyswarm.common.types import (
     Task,
     User,
 )
+from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.service import ServiceExtras
 from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.consensus.state.machine import Machine
@@ -165,6 +166,13 @@ def test_the_encoding_of_logins_at_registries_has_not_changed() -> None:
     )
     cluster = Cluster(id="c1", registries=(login,))
     golden = (GOLDEN / "cluster_registries_v2.hex").read_text().strip()
+    assert is_encoded_as(entry.encode_object(cluster), golden)
+    assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
+
+
+def test_the_encoding_of_a_shown_recovery_key_has_not_changed() -> None:
+    cluster = Cluster(id="c1", backup_stores=BackupStores(recovery_key="key", was_key_shown=True))
+    golden = (GOLDEN / "shown_key_v10.hex").read_text().strip()
     assert is_encoded_as(entry.encode_object(cluster), golden)
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
 
