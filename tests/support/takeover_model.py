@@ -14,7 +14,7 @@ import msgspec
 from pyswarm.cli.provision.takeover.going_back import GOSSIP_PORT
 from pyswarm.cli.provision.takeover.inventory import HostFacts
 from pyswarm.cli.provision.takeover.machine import Machine
-from pyswarm.cli.provision.takeover.record import Record
+from pyswarm.cli.provision.takeover.record import Record, decode_record
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.docker.labels import TASK_ID_LABEL
 
@@ -51,6 +51,8 @@ class Swarm:
     """The state of either swarm."""
 
     def __init__(self) -> None:
+        #: An engine reports no address pool between ``docker swarm init`` and its first restart.
+        self.about: dict[str, Any] = {"ID": "swarm", "Spec": {}, "DefaultAddrPool": None}
         self.nodes: dict[str, Any] = {}
         self.services: dict[str, Any] = {}
         self.tasks: list[dict[str, Any]] = []
@@ -176,7 +178,7 @@ class _Api:
     def _managers_answers(self, filters: Mapping[str, list[str]]) -> dict[str, Any]:
         swarm = self._swarm
         return {
-            "/swarm": {"ID": "swarm", "Spec": {}, "JoinTokens": {"Worker": f"SWMTKN-1-{'0' * 50}-{'0' * 25}"}},
+            "/swarm": {**swarm.about, "JoinTokens": {"Worker": f"SWMTKN-1-{'0' * 50}-{'0' * 25}"}},
             "/nodes": list(swarm.nodes.values()),
             "/services": [] if filters else list(swarm.services.values()),
             "/tasks": [task for task in swarm.tasks if not filters or task["DesiredState"] == "running"],
@@ -242,7 +244,7 @@ class _Machine(Machine):
 
     def read_record(self) -> Record | None:
         stored = self._site.records.get(self.name)
-        return msgspec.json.decode(stored, type=Record) if stored else None
+        return decode_record(stored) if stored else None
 
     def claim(self, owner: str) -> Record | None:
         self._owner = self._site.owners[self.name] = owner

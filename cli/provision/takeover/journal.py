@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.provision.takeover.machine import Engine, Machine
-from pyswarm.cli.provision.takeover.record import Inventory, Member, Record, Step, newest
+from pyswarm.cli.provision.takeover.record import Inventory, Member, Record, Step, as_stored, newest
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import note
 from pyswarm.common.ids import new_id
@@ -106,7 +106,7 @@ class Journal:
     def run(self, steps: Iterable[Step], actions: Mapping[Step, Callable[[], None]]) -> None:
         """Records and takes one step after the other. A step without an action is only recorded."""
         for step in steps:
-            self.record = self.record.at(step)
+            self.record = as_stored(self.record.at(step))
             self.each(lambda machine, _: machine.write_record(self.record))
             if step in actions:
                 note(step.value)

@@ -21,7 +21,7 @@ from cryptography import x509
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.http import HttpConnection, SocketLike
 from pyswarm.cli.provision.takeover.inventory import HELPER, HostFacts
-from pyswarm.cli.provision.takeover.record import Record
+from pyswarm.cli.provision.takeover.record import Record, decode_record
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.network.host_addresses import ip_objects, is_local_interface
@@ -31,8 +31,6 @@ DIRECTORY = "/var/lib/pyswarm-move-in"
 _ENGINE_TIMEOUT_S = 120.0
 #: For how long a host's word that this command owns it is trusted. No other command gets far in that time.
 _OWNER_TRUSTED_S = 3.0
-#: Made before any thread runs: msgspec can crash the process if two threads use a type for the first time.
-_RECORD_DECODER = msgspec.json.Decoder(Record)
 _FACTS = """
 set +e
 exec 2>/dev/null
@@ -284,7 +282,7 @@ def _decoded(lines: Iterable[str]) -> Record | None:
     if not (data := base64.b64decode("".join(lines))):
         return None
     try:
-        return _RECORD_DECODER.decode(data)
+        return decode_record(data)
     except msgspec.DecodeError as exc:
         raise CliError(f"cannot read the record in {DIRECTORY} ({exc}): use the release that wrote it") from exc
 

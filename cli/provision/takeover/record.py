@@ -5,6 +5,7 @@
 2. A preparation that was interrupted starts over, because Docker Swarm has gone on meanwhile.
 3. While a swarm can still be activated by hand, a repeated command pauses it again, and looks where its tasks are.
 4. The way back has only the steps that undo what the takeover has reached.
+5. A command acts only on a record that it has decoded, so a later command can read whatever this one has written.
 """
 
 import json
@@ -13,11 +14,13 @@ from datetime import date, datetime, timedelta
 from enum import Enum
 from typing import Literal, cast
 
+import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from pyswarm.cli.api.types.objects import FileSpec, NetworkSpec, Node, Swarm
 from pyswarm.cli.api.types.specs import ServiceSpec
+from pyswarm.cli.shared.errors import CliError
 
 #: Docker Swarm still has port 2377 while the new swarm forms.
 MANAGER_PORT = 2477
@@ -221,6 +224,37 @@ class Record(Struct, frozen=True, kw_only=True):
         is_further = step in WAY_IN and not self.has_reached(step)
         progress = {"serial": self.serial + 1, "step": step, "reached": step if is_further else self.reached}
         return replace(self, **progress)
+
+
+#: Made before any thread runs: msgspec can crash the process if two threads use a type for the first time.
+_DECODER = msgspec.json.Decoder(Record)
+
+
+def decode_record(data: bytes) -> Record:
+    """Returns the record in a host's file. Raises ``msgspec.DecodeError``.
+
+    A null counts as a missing field, because an engine may report any empty list, map or object as null.
+    """
+    return _DECODER.decode(msgspec.json.encode(_without_nulls(msgspec.json.decode(data))))
+
+
+def _without_nulls(value: object) -> object:
+    if isinstance(value, dict):
+        return {key: _without_nulls(inner) for key, inner in value.items() if inner is not None}
+    if isinstance(value, list):
+        return [_without_nulls(inner) for inner in value if inner is not None]
+    return value
+
+
+def as_stored(record: Record) -> Record:
+    """Returns the record as a later command reads it from a host. Raises CliError if no command could read it."""
+    try:
+        return decode_record(msgspec.json.encode(record))
+    except msgspec.DecodeError as exc:
+        raise CliError(
+            f"an undo could not read what Docker Swarm reports ({exc}): use a release of pyswarm that supports "
+            "this engine"
+        ) from exc
 
 
 def newest(records: Iterable[Record | None]) -> Record | None:

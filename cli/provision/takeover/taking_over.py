@@ -40,6 +40,7 @@ from pyswarm.cli.provision.takeover.record import (
     Replica,
     ReplicaState,
     Step,
+    as_stored,
     is_open,
     starts_over,
 )
@@ -106,8 +107,9 @@ def check(machines: Sequence[Machine], before: Record | None, *, encrypted: bool
         # An earlier command has paused the nodes.
         former = {member.id: member for member in before.inventory.members}
         judged = replace(inventory, members=tuple(former.get(member.id, member) for member in inventory.members))
+    record = Record(serial=before.serial if before else 0, inventory=inventory, unlock_digest=key_digest(key))
     return Check(
-        Record(serial=before.serial if before else 0, inventory=inventory, unlock_digest=key_digest(key)),
+        as_stored(record),
         [*obstacles(survey, judged, datetime.now(UTC), prepared), *logins.obstacles],
         lines,
         logins.auths,
@@ -126,7 +128,8 @@ def pause_docker_swarm(journal: Journal) -> tuple[Inventory, list[str]]:
     """
     actions.pause(journal, journal.docker)
     survey = survey_docker_swarm(list(journal.machines.values()))
-    now, before = make_inventory(survey, encrypted=False), journal.inventory
+    now = as_stored(Record(inventory=make_inventory(survey, encrypted=False))).inventory
+    before = journal.inventory
     if journal.record.has_reached(Step.STOP):
         services = merged_services(before.services, now.services)
         now = replace(now, services=services, attachments=merged_attachments(before.attachments, now.attachments))

@@ -123,6 +123,13 @@ def test_a_takeover_or_an_undo_that_release_0_9_has_begun_is_undone(name: str) -
     check_back(site)
 
 
+def test_a_record_that_an_undo_could_not_read_is_refused_before_anything_changes() -> None:
+    site = Site()
+    site.docker.about["SubnetSize"] = "24 bits"
+    with pytest.raises(CliError, match=r"an undo could not read .*SubnetSize"):
+        taking_over.check(site.machines, None, encrypted=True)
+
+
 def test_docker_swarm_serves_until_its_tasks_are_stopped() -> None:
     assert stopped_in(Step.STOP).docker.running() == HOMES
 
