@@ -16,6 +16,7 @@ readonly NETWORKD_CONF=/etc/systemd/networkd.conf.d/pyswarm.conf
 readonly NEEDRESTART_CONF=/etc/needrestart/conf.d/pyswarm.conf
 readonly ENGINE_CONF=/etc/docker/daemon.json
 readonly DAEMON_CONF=/etc/pyswarm/pyswarmd.toml
+readonly CERTS=/var/lib/pyswarm/certs
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 readonly APT_LOCK_TIMEOUT_S=600 # a new host often installs its updates meanwhile
 # The oldest release with which this one shares a swarm, as in common/compatibility/previous_release.py.
@@ -201,11 +202,14 @@ installed_release() {
   [[ ! ${said##*/} =~ [0-9]+\.[0-9]+ ]] || echo "${BASH_REMATCH[0]}"
 }
 
-# Prints "NAME runs pyswarm RELEASE" for each node that has last reported a release before the previous one. Only a
-# manager that has a leader knows the nodes.
+# Prints a part of what the running daemon knows of its swarm. $1 is a template.
+swarm_info() { timeout 20 "$BIN_DIR/pyswarm" info --format "$1" 2>/dev/null; }
+
+# Prints "NAME runs pyswarm RELEASE" for each node that has last reported a release before the previous one. Fails
+# unless this host is a manager that has a leader, as only such a host knows the nodes.
 older_nodes() {
   local ask=(timeout 20 "$BIN_DIR/pyswarm") ids name engine plugins number
-  [[ $("${ask[@]}" info --format '{{.Swarm.ControlAvailable}}') == true ]] || return 0
+  [[ $(swarm_info '{{.Swarm.ControlAvailable}}') == true ]] || return
   mapfile -t ids < <("${ask[@]}" node ls -q)
   "${ask[@]}" node inspect "${ids[@]}" --format \
     '{{.Description.Hostname}}|{{.Description.Engine.EngineVersion}}|{{json .Description.Engine}}' |
@@ -222,13 +226,32 @@ older_nodes() {
     done
 } 2>/dev/null
 
+# Prints a line for each manager that is older than the previous release, as daemon/membership/older_managers.py finds
+# them. Fails if no manager answers. The installed release lends its libraries and this node's certificate.
+older_managers() {
+  "$CURRENT/bin/python" -I - "$CERTS" "$(swarm_info '{{json .Swarm.RemoteManagers}}')" "$PREVIOUS_RELEASE" <<'PYTHON'
+import asyncio, json, sys, grpc
+from pyswarm.common.security.tls import TLSIdentity
+
+async def answers(addr):
+    async with TLSIdentity.load(sys.argv[1]).channel(addr) as channel:
+        code = await channel.unary_unary("/pyswarm.v1.Control/GetRevocation")(b"", timeout=5).code()
+    if code is grpc.StatusCode.UNIMPLEMENTED:
+        print(f"the manager at {addr} runs a pyswarm older than {sys.argv[3]}")
+    return code not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+
+sys.exit(not any([asyncio.run(answers(manager["Addr"])) for manager in json.loads(sys.argv[2])]))
+PYTHON
+} 2>/dev/null
+
 check_releases() {
-  local release older
+  local release older=''
   release=$(installed_release)
   if [[ -n $release ]] && ! printf '%s\n' "$PREVIOUS_RELEASE" "$release" | sort -C -V; then
     older="$(uname -n) runs pyswarm $release"
-  else
-    older=$(older_nodes) || true
+  elif [[ -n $release && $(swarm_info '{{.Swarm.LocalNodeState}}') != inactive ]]; then
+    older=$(older_nodes) || older=$(older_managers) || [[ $release != "$PREVIOUS_RELEASE" ]] ||
+      say "cannot check the releases of this host's swarm, as no manager answers: each host has to run $PREVIOUS_RELEASE or later"
   fi
   [[ -z $older ]] || fail "nothing was changed, because ${older//$'\n'/, }: upgrade the swarm to $PREVIOUS_RELEASE first.
 Run this in a clone of pyswarm on each host that is older than $PREVIOUS_RELEASE, one host at a time:
@@ -384,8 +407,18 @@ switch_to() {
   [[ -n $before ]] || systemctl start "$TIMER"
 }
 
+# Whether the environment `before` can still read this host's data after a new daemon has run. A manager may store the
+# new format before its daemon is ready, if no other manager runs the previous release.
+can_go_back() {
+  [[ $("$before/bin/pyswarmd" --version) == *" $PREVIOUS_RELEASE."* ]] || return 0
+  case $(swarm_info '{{.Swarm.LocalNodeState}}'):$(swarm_info '{{.Swarm.ControlAvailable}}') in
+    inactive:* | active:false) return 0 ;;
+    *) return 1 ;;
+  esac
+}
+
 install_pyswarm() {
-  local before='' made='' old back=1
+  local before='' made='' old back=1 stays=0
   check_source "$1"
   check_releases
   check_settings
@@ -406,8 +439,13 @@ install_pyswarm() {
       fail "$("$before/bin/pyswarmd" --version) is installed, from another source or with other options: add --upgrade to replace it"
   fi
   build
+  [[ -z $before ]] || can_go_back || stays=1
   if ! switch_to "$made"; then
     [[ -n $before ]] || fail "pyswarmd does not start: 'journalctl -u pyswarmd' says why. Then run this again"
+    ((!stays)) || fail "the new pyswarmd does not start: 'journalctl -u pyswarmd' says why. Then run this again.
+Release $PREVIOUS_RELEASE was not put back, because a manager may already have stored data that $PREVIOUS_RELEASE cannot read.
+While another manager still runs $PREVIOUS_RELEASE, you can go back with this, in a clone of pyswarm:
+  git checkout $PREVIOUS_COMMIT && deploy/install.sh --upgrade && git checkout -"
     switch_to "$before" || back=0
     rm -rf "$made"
     ((back)) || fail "neither the new pyswarmd starts nor the earlier one, which is in its place again: \

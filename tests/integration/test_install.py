@@ -152,6 +152,7 @@ def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_
         assert (done.returncode, machine.changed(), machine.told()) == (1, before, [])
         return done.stderr
 
+    machine.put("/run/state", "active\n")
     report(1, 5, 9, 10)
     assert "because h1 runs pyswarm 0.1, h5 runs pyswarm 0.5: upgrade the swarm" in refusal()
     report(9, 10)
@@ -161,6 +162,22 @@ def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_
     for says in ("pyswarmd 0.10.0 is installed.", "pyswarmd 0.10.0 is installed already"):
         done = machine.run(SCRIPT, "--upgrade", new)
         assert (done.returncode, says in done.stderr) == (0, True), done.stderr
+
+
+@pytest.mark.parametrize("is_manager", [True, False])
+def test_only_a_worker_goes_back_to_the_previous_release(
+    machine: InstallHost, tmp_path: Path, is_manager: bool
+) -> None:
+    previous, broken = (machine.take(wheel(tmp_path, release)) for release in ("0.9.0", "0.10.0-broken"))
+    assert machine.run(SCRIPT, previous).returncode == 0
+    machine.put("/run/state", "active\n")
+    if is_manager:
+        machine.put("/run/nodes", "")
+    done = machine.run(SCRIPT, "--upgrade", broken)
+    says = "Release 0.9 was not put back" if is_manager else "the earlier one is back"
+    assert (done.returncode, says in done.stderr) == (1, True), done.stderr
+    assert ("0.10.0" in machine.run("pyswarmd", "--version").stdout) == is_manager
+    assert ("cannot check the releases" in done.stderr) != is_manager
 
 
 @pytest.mark.long
