@@ -80,19 +80,24 @@ def upgrade_advice(releases: Mapping[str, str], older_hosts: Sequence[str], all_
     )
 
 
-def require_supported(host: str, format_number: int) -> None:
-    """Raises FailedPrecondition if the host named ``host`` is older than the previous release. ``format_number``
-    is the newest format that the host has just reported, or 0 if it has reported none.
+def host_advice(host: str, format_number: int) -> str:
+    """Returns the line that refuses the host named ``host``, which is older than the previous release.
 
     The advice is to upgrade the host by hand, because the previous release's ``swarm upgrade`` refuses a swarm
     that has newer hosts.
     """
+    return (
+        f"{host} runs pyswarm {release_of(format_number)}: upgrade it to {VERSION} first. In a clone of "
+        f"pyswarm on that host, run 'git checkout {COMMIT} && deploy/install.sh --upgrade'"
+    )
+
+
+def require_supported(host: str, format_number: int) -> None:
+    """Raises FailedPrecondition if the host named ``host`` is older than the previous release. ``format_number``
+    is the newest format that the host has just reported, or 0 if it has reported none.
+    """
     if format_number < FORMAT:
-        raise FailedPrecondition(
-            f"{host} runs pyswarm {release_of(format_number)}: upgrade it to {VERSION} first. In a clone of "
-            f"pyswarm on that host, run 'git checkout {COMMIT} && deploy/install.sh --upgrade'",
-            ErrorCause.RELEASE_TOO_OLD,
-        )
+        raise FailedPrecondition(host_advice(host, format_number), ErrorCause.RELEASE_TOO_OLD)
 
 
 def require_supported_node(description: NodeDescription) -> None:

@@ -16,8 +16,9 @@ from contextlib import asynccontextmanager, contextmanager
 from msgspec.structs import replace
 
 from pyswarm.common.causes import ErrorCause
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.consensus.leading.leadership import not_leader
@@ -102,6 +103,14 @@ class Formats:
         or 0 while a manager is not connected.
         """
         return min([NEWEST_FORMAT, *self._others().values()])
+
+    def require_supported_managers(self) -> None:
+        """Raises Unavailable, with the advice to upgrade, while a connected manager is older than the previous
+        release. Such a manager would stop at this leader's first entry, which can cost the quorum.
+        """
+        for node_id, reads in self._others().items():
+            if 0 < reads < previous_release.FORMAT:
+                raise Unavailable(previous_release.host_advice(self._hostname(node_id), reads))
 
     async def record_upgrade(self) -> None:
         """Waits until all managers read this release's format, and records that format while this manager leads.

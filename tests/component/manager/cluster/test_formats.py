@@ -13,7 +13,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.errors import FailedPrecondition, NotLeader
+from pyswarm.common.errors import Unavailable, FailedPrecondition, NotLeader
 from pyswarm.common.types import (
     Cluster,
     EngineDescription,
@@ -124,6 +124,12 @@ async def test_a_manager_that_is_away_prevents_nothing_once_all_were_seen_to_be_
     swarm.reads["h3"] = 0
     assert swarm.store.can_store(NEW)
     await swarm.store.update(lambda tx: tx.update(msgspec.structs.replace(tx.view.cluster, unlock_key=b"x")))
+
+
+async def test_a_leader_does_not_begin_while_a_connected_manager_is_older_than_the_previous_release() -> None:
+    with pytest.raises(Unavailable, match=r"^h3 runs pyswarm 0\.8: upgrade it to 0\.9 first"):
+        Swarm(h2=NEW, h3=OLD - 1).formats.require_supported_managers()
+    Swarm(h2=OLD, h3=0).formats.require_supported_managers()
 
 
 async def test_an_only_manager_records_the_new_format_and_never_lowers_it() -> None:
