@@ -109,7 +109,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                     listen_addr=request.listen_addr,
                     data_path_addr=request.data_path_addr,
                     availability=request.availability,
-                    moves_in=request.moves_in,
+                    is_takeover=request.moves_in,
                 )
             )
             return node_pb2.JoinReply(node_id=info.node_id, role=info.role)

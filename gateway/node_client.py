@@ -118,7 +118,7 @@ class NodeClient:
             listen_addr=options.listen_addr,
             data_path_addr=options.data_path_addr,
             availability=options.availability,
-            moves_in=options.moves_in,
+            moves_in=options.is_takeover,
         )
         try:
             await self._stub.Join(request, timeout=CHANGE_TIMEOUT_S)

@@ -73,7 +73,7 @@ class JoinOptions(msgspec.Struct, frozen=True, kw_only=True):
     data_path_addr: str = ""
     availability: str = "active"
     #: Whether the host may still be in the Docker Swarm that this swarm is to take over.
-    moves_in: bool = False
+    is_takeover: bool = False
 
     def __repr__(self) -> str:
         return f"JoinOptions(remote_addrs={self.remote_addrs!r})"

@@ -68,7 +68,7 @@ async def prepare_first_node(
     pools, subnet_size = check_pools(options.default_addr_pool, options.subnet_size, host.routes)
     data_path_port = options.data_path_port or 4789
     await check_manager_ports(engine, port_of(listen), own_etcd=own_etcd)
-    await clean_host(engine, folders.run, moves_in=options.former_swarm is not None)
+    await clean_host(engine, folders.run, is_takeover=options.former_swarm is not None)
     check_data_path_port(data_path_port)
     options = with_encryption(options, data_path_addr or addr, settings.transport, data_path_port)
     membership, identity, bootstrap = new_cluster(

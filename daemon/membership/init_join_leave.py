@@ -327,7 +327,7 @@ class NodeService:
             # The role is in the token's secret, which only the managers can read. After joining it would be too
             # late to check what a manager needs, so every node must have it.
             await self._check_manager(port_of(listen))
-            await clean_host(self._engine, self._folders.run, moves_in=options.moves_in)
+            await clean_host(self._engine, self._folders.run, is_takeover=options.is_takeover)
             self._pending = True
             try:
                 joined = await join_cluster(

@@ -14,14 +14,14 @@ from pyswarm.overlay.api import OverlayError, give_back_host, remove_leftover_pr
 log = get_logger("node")
 
 
-async def clean_host(engine: DockerEngine, run: Path, *, moves_in: bool = False) -> None:
+async def clean_host(engine: DockerEngine, run: Path, *, is_takeover: bool = False) -> None:
     """Checks that the engine is usable, and removes the containers and networks that an earlier swarm membership
-    left on this host. With ``moves_in``, the engine may be in Docker Swarm.
+    left on this host. With ``is_takeover``, the engine may be in Docker Swarm.
     """
     try:
         await engine.check_usable()
     except NativeSwarmActive:
-        if not moves_in:
+        if not is_takeover:
             raise
     await remove_leftovers(engine, run)
 

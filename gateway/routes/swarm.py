@@ -89,7 +89,7 @@ async def join(request: web.Request) -> web.Response:
         listen_addr=given.listen_addr or _LISTEN_ADDR,
         data_path_addr=given.data_path_addr,
         availability=given.availability or "active",
-        moves_in=given.moves_in,
+        is_takeover=given.moves_in,
     )
 
     async def run() -> None:

@@ -13,7 +13,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import with_format
-from pyswarm.common.errors import Unavailable, FailedPrecondition, NotLeader
+from pyswarm.common.errors import FailedPrecondition, NotLeader, Unavailable
 from pyswarm.common.types import (
     Cluster,
     EngineDescription,
