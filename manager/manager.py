@@ -199,7 +199,7 @@ class Manager:
         self._owner.keep(self._keep_ballast, "ballast")
         conversion = Conversion(self._store, self._clock)
         loops = (("conversion", conversion), *parts.leaders_loops())
-        self._leader = LeaderComponents(loops, prepare=partial(self._prepare_leadership, conversion))
+        self._leader = LeaderComponents(loops, prepare=partial(self._prepare_leadership, formats, conversion))
         raft.on_leadership(self._leadership_changed)
         await self._listen(parts, formats)
         if members is not None:
@@ -339,13 +339,15 @@ class Manager:
             )
         return order
 
-    async def _prepare_leadership(self, conversion: Conversion) -> None:
+    async def _prepare_leadership(self, formats: Formats, conversion: Conversion) -> None:
         """Prepares the replicated store before the leader's loops start. It adds a new swarm's cluster object and
         first node, and makes this node the only manager if ``--force-new-cluster`` or ``swarm restore`` has
         requested that. Then it converts what earlier releases have stored.
 
-        Raises Unavailable if the store has no cluster object afterwards.
+        Raises Unavailable while a connected manager is older than the previous release, and if the store has no
+        cluster object afterwards.
         """
+        formats.require_supported_managers()
         await store_bootstrap(self._store, self._bootstrap_path, self._keys)
         await rescue.carry_out(self._store, self._rescue_path, self._identity.node_id, self._config.advertise)
         if self._store.view.cluster is None:
