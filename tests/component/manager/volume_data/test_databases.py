@@ -164,6 +164,7 @@ def test_a_successor_that_was_created_without_knowing_the_record_never_starts(ad
     home.stop_s = 1
     admin.world.run(admin.world.store.update(hand_over))
     admin.world.wait(SETTLE_S)
+    assert admin.world.store.view.tasks.find(successor.id).status.running_since is None
     assert (admin.home(), admin.data()) == (home, (1, 2))
 
 
