@@ -413,9 +413,16 @@ can_go_back() {
   [[ $("$before/bin/pyswarmd" --version) == *" $PREVIOUS_RELEASE."* ]] || return 0
   case $(swarm_info '{{.Swarm.LocalNodeState}}'):$(swarm_info '{{.Swarm.ControlAvailable}}') in
     inactive:* | active:false) return 0 ;;
-    *) return 1 ;;
+    *) (($(count_previous_managers) > 1)) ;;
   esac
 }
+
+# Prints how many managers have last reported the previous release, or 0 if this host cannot ask.
+count_previous_managers() {
+  local ask=(timeout 20 "$BIN_DIR/pyswarm") ids
+  mapfile -t ids < <("${ask[@]}" node ls -q --filter role=manager)
+  "${ask[@]}" node inspect "${ids[@]}" --format '{{json .Description.Engine}}' | grep -c "\"format-$PREVIOUS_FORMAT\"" || true
+} 2>/dev/null
 
 install_pyswarm() {
   local before='' made='' old back=1 stays=0
@@ -443,9 +450,7 @@ install_pyswarm() {
   if ! switch_to "$made"; then
     [[ -n $before ]] || fail "pyswarmd does not start: 'journalctl -u pyswarmd' says why. Then run this again"
     ((!stays)) || fail "the new pyswarmd does not start: 'journalctl -u pyswarmd' says why. Then run this again.
-Release $PREVIOUS_RELEASE was not put back, because a manager may already have stored data that $PREVIOUS_RELEASE cannot read.
-While another manager still runs $PREVIOUS_RELEASE, you can go back with this, in a clone of pyswarm:
-  git checkout $PREVIOUS_COMMIT && deploy/install.sh --upgrade && git checkout -"
+Release $PREVIOUS_RELEASE was not put back, because the swarm's last manager may already have stored data that $PREVIOUS_RELEASE cannot read."
     switch_to "$before" || back=0
     rm -rf "$made"
     ((back)) || fail "neither the new pyswarmd starts nor the earlier one, which is in its place again: \

@@ -164,20 +164,20 @@ def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_
         assert (done.returncode, says in done.stderr) == (0, True), done.stderr
 
 
-@pytest.mark.parametrize("is_manager", [True, False])
-def test_only_a_worker_goes_back_to_the_previous_release(
-    machine: InstallHost, tmp_path: Path, is_manager: bool
+@pytest.mark.parametrize(("managers", "stays"), [((), False), ((9, 9, 10), False), ((9, 10, 10), True)])
+def test_each_host_but_the_last_manager_goes_back_to_the_previous_release(
+    machine: InstallHost, tmp_path: Path, managers: tuple[int, ...], stays: bool
 ) -> None:
     previous, broken = (machine.take(wheel(tmp_path, release)) for release in ("0.9.0", "0.10.0-broken"))
     assert machine.run(SCRIPT, previous).returncode == 0
     machine.put("/run/state", "active\n")
-    if is_manager:
-        machine.put("/run/nodes", "")
+    if managers:
+        machine.put("/run/nodes", "".join(f"h|26.1.5|{json.dumps(engine_of(number))}\n" for number in managers))
     done = machine.run(SCRIPT, "--upgrade", broken)
-    says = "Release 0.9 was not put back" if is_manager else "the earlier one is back"
+    says = "Release 0.9 was not put back" if stays else "the earlier one is back"
     assert (done.returncode, says in done.stderr) == (1, True), done.stderr
-    assert ("0.10.0" in machine.run("pyswarmd", "--version").stdout) == is_manager
-    assert ("cannot check the releases" in done.stderr) != is_manager
+    assert ("0.10.0" in machine.run("pyswarmd", "--version").stdout) == stays
+    assert ("cannot check the releases" in done.stderr) == (not managers)
 
 
 @pytest.mark.long

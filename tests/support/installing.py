@@ -55,7 +55,7 @@ case $* in
   --version) ;;
   info*ControlAvailable*) [ -e /run/nodes ] && echo true || echo false ;;
   info*) cat /run/state ;;
-  'node ls -q') echo id ;;
+  'node ls -q'*) echo id ;;
   'node inspect'*) cat /run/nodes ;;
   *) echo "pyswarm $*" >>/run/told; [ ! -e /run/manager ] || [ "$3" = --force ] ;;
 esac
