@@ -48,3 +48,5 @@ class FormerService(Object, frozen=True):
     id: str = ""
     spec: ServiceSpec = ServiceSpec()
     start: ServiceStart | None = None
+    #: Its addresses without their masks, by the names of their networks. Only the preparation reads them.
+    virtual_ips: dict[str, str] = {}

@@ -13,7 +13,9 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 async def adopt(request: web.Request) -> web.Response:
-    """Prepares the service with the body's ``Spec`` and the ID in the path. With ``Start``, starts it instead."""
+    """Prepares the service with the body's ``Spec`` and ``VirtualIPs``, and the ID in the path. With ``Start``,
+    starts the service instead.
+    """
     control = await request.app[BACKEND].control()
     raw = decode_json(await request.read())
     start = member(raw, "Start")
@@ -21,6 +23,7 @@ async def adopt(request: web.Request) -> web.Response:
         id=request.match_info["id"],
         spec=service_spec(member(raw, "Spec")),
         start=None if start is None else convert(start, ServiceStart, "start of a service"),
+        virtual_ips=convert(member(raw, "VirtualIPs") or {}, dict[str, str], "virtual IPs of a service"),
     )
     auth = request.headers.get(AUTH_HEADER, "")
     asked = pb.AdoptServiceRequest(service=msgspec.msgpack.encode(former), registry_auth=auth)

@@ -1,7 +1,7 @@
 """Takes over the services of a Docker Swarm, in two steps.
 
-1. While Docker Swarm still runs a service, the service is *prepared*: it is checked and stored with its ID and its
-   registry credentials, but it is stopped and publishes no port.
+1. While Docker Swarm still runs a service, the service is *prepared*: it is checked and stored with its ID, its
+   registry credentials and its virtual IPs, but it is stopped and publishes no port.
 2. When Docker Swarm has stopped, the service is *started*: one transaction gives it its ports, records its data,
    and creates each replica's first task for the node on which the replica ran. The spec stays as it was.
 
@@ -30,6 +30,7 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.control.volumes.brought import FoundData, record_brought
 from pyswarm.manager.control.volumes.existing import ask_for_volumes
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
+from pyswarm.manager.resources.allocator.vips import former_virtual_ips
 from pyswarm.manager.resources.volume_records.presence import inspect_paths
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -87,10 +88,13 @@ def _prepare(tx: Transaction, former: FormerService, auth: str) -> None:
         if present.move_in is TakeoverStage.NONE:
             raise AlreadyExists(f"service {present.spec.name} has the ID {former.id} already")
         return
-    # The hosts would take the ports from Docker Swarm at once, and a virtual IP might take a container's address.
+    # The hosts would take the ports from Docker Swarm at once, and a new virtual IP might be a container's.
     spec = replace(former.spec, endpoint_spec=EndpointSpec(mode="dnsrr"))
     new = NewService(former.id, new_id(), tx.now, callers_auth(tx.view, auth))
     service = replace(add_service(tx, spec, new), move_in=TakeoverStage.PREPARED)
+    # Standalone containers may have resolved these addresses, so no task of an earlier service may get them.
+    vips = former_virtual_ips(tx.view, service, former.virtual_ips)
+    service = replace(service, endpoint=replace(service.endpoint, virtual_ips=vips))
     # A job has run in Docker Swarm, and runs again when it is updated.
     tx.update(not_started(replace(service, stopped=ServiceStop(tx.now)), None, tx.now))
 

@@ -34,6 +34,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{BROUGHT}::test_a_prepared_service_has_no_task",
     ),
     safeguard(
+        "virtual-ip-changes",
+        "a service keeps the virtual IPs that it had in Docker Swarm",
+        "_prepare",
+        "virtual_ips=vips",
+        "virtual_ips=()",
+        f"{BROUGHT}::test_services_keep_their_virtual_ips_although_an_earlier_service_starts_its_tasks",
+    ),
+    safeguard(
         "brought-volume-unrecorded",
         "a replica claims the volume that it had in Docker Swarm",
         "record_brought",

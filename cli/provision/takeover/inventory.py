@@ -194,6 +194,11 @@ def _service(service: Service, survey: Survey) -> MovedService:
         name=spec["Name"],
         spec_json=json.dumps(spec, sort_keys=True),
         ports_json=json.dumps((service.get("Endpoint") or {}).get("Ports") or []),
+        virtual_ips={
+            survey.network_names[vip["NetworkID"]]: vip["Addr"].partition("/")[0]
+            for vip in (service.get("Endpoint") or {}).get("VirtualIPs") or ()
+            if vip.get("Addr") and vip.get("NetworkID") in survey.network_names
+        },
         count=count_of(spec),
     )
     if is_job(spec):

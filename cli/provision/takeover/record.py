@@ -94,6 +94,8 @@ class MovedService(Struct, frozen=True, kw_only=True):
     #: Names the networks by their names.
     spec_json: str
     ports_json: str = "[]"
+    #: Its addresses without their masks, by the names of their networks.
+    virtual_ips: dict[str, str] = {}
     #: How many replicas it is to have; None unless it is a replicated service.
     count: int | None = None
     replicas: tuple[Replica, ...] = ()

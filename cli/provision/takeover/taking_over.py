@@ -232,7 +232,7 @@ class TakingOver:
             what, path = f"{file.kind} {file.spec['Name']}", f"/{file.kind}s/create"
             ids[file.id] = _naming(what, swarm.post, path, {**file.spec, "Data": data})["ID"]
         for service in inventory.services:
-            body = {"Spec": _with_file_ids(service.spec, ids)}
+            body = {"Spec": _with_file_ids(service.spec, ids), "VirtualIPs": service.virtual_ips}
             auth = self._auths.get(_image_of(service), "")
             warn(_naming(f"service {service.name}", swarm.post, _path_of(service), body, registry_auth=auth))
 

@@ -7,11 +7,11 @@ service seldom gets the address of one that was just removed, which clients may 
 """
 
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address, IPv4Network
 from itertools import chain
 
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import Network, Service, VirtualIP
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.pool import overflow_numbers, reserved_numbers
@@ -54,6 +54,25 @@ def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tupl
                 raise
         found.append(vip)
     return tuple(found)
+
+
+def former_virtual_ips(view: View, service: Service, addrs: Mapping[str, str]) -> tuple[VirtualIP, ...]:
+    """Returns the virtual IPs that a service can keep from Docker Swarm. ``addrs`` has the addresses without their
+    masks, by the names of their networks. An address is left out if it is taken, or if its network has another
+    subnet now. Raises InvalidArgument for a text that is no IPv4 address, and NotFound for an unknown network.
+    """
+    kept = []
+    for name, text in addrs.items():
+        network = view.networks.find(name)
+        try:
+            number = int(IPv4Address(text))
+        except ValueError as exc:
+            raise InvalidArgument(f"invalid virtual IP {text}: expected an IPv4 address") from exc
+        if network.subnet and number not in reserved_numbers(network):
+            vip = VirtualIP(network_id=network.id, addr=f"{text}/{IPv4Network(network.subnet).prefixlen}")
+            if _may_keep(view, service, network, vip):
+                kept.append(vip)
+    return tuple(kept)
 
 
 def _may_keep(view: View, service: Service, network: Network, vip: VirtualIP) -> bool:

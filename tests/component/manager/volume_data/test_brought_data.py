@@ -76,6 +76,29 @@ def test_a_prepared_service_has_no_task(mover: Mover) -> None:
     assert not mover.world.store.view.tasks.by_service(SERVICE_ID)
 
 
+def test_services_keep_their_virtual_ips_although_an_earlier_service_starts_its_tasks(mover: Mover) -> None:
+    world, paths = (
+        mover.world,
+        {name: f"/pyswarm/move-in/services/{name[0] * 25}" for name in ("web", "db", "far")},
+    )
+    mover.run("network create -d overlay --subnet 10.0.1.0/24 front")
+    # The third address is from a subnet that the network has not kept.
+    former = {"web": "10.0.1.5", "db": "10.0.1.2", "far": "10.9.9.9"}
+    specs = {name: service(name, count=3)["Spec"] for name in former}
+    for name, spec in specs.items():
+        spec["TaskTemplate"]["Networks"] = [{"Target": "front"}]
+        world.post(paths[name], {"Spec": spec, "VirtualIPs": {"front": former[name]}})
+    for name, spec in specs.items():
+        world.post(paths[name], {"Spec": spec, "Start": {}})
+        world.wait(SETTLE_S)
+    mover.run("service update -d --force db")
+    web, db, far = (world.store.view.services.find(name).endpoint.virtual_ips[0].addr for name in former)
+    assert (web, db) == ("10.0.1.5/24", "10.0.1.2/24")
+    assert far.startswith("10.0.1.")
+    with pytest.raises(DaemonError, match="invalid virtual IP"):
+        world.post(f"/pyswarm/move-in/services/{SERVICE_ID}", {**service("odd"), "VirtualIPs": {"front": "::1"}})
+
+
 def test_a_replica_stays_with_its_volume_although_other_hosts_have_that_name(mover: Mover) -> None:
     mover.has("data", 1, 2, 3)
     mover.send()

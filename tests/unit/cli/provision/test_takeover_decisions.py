@@ -248,3 +248,11 @@ print(read_record([host] * 4).step.name)
 def test_a_new_process_reads_the_records_of_several_hosts_at_once() -> None:
     argv = [sys.executable, "-c", _READ_IN_THREADS, msgspec.json.encode(taken_over()).decode()]
     assert subprocess.run(argv, capture_output=True, text=True, check=True).stdout == "MOVED\n"
+
+
+def test_the_inventory_has_the_virtual_ips_by_network() -> None:
+    web = service("web")
+    # An engine lists the network ``host`` without an address.
+    web["Endpoint"] = {"VirtualIPs": [{"NetworkID": "n1", "Addr": "10.0.1.5/24"}, {"NetworkID": "n2"}]}
+    survey = surveyed(services=[web], network_names={"n1": "front", "n2": "host"})
+    assert make_inventory(survey, encrypted=True).services[0].virtual_ips == {"front": "10.0.1.5"}
