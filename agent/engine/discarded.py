@@ -1,7 +1,8 @@
 """Finds container options that an engine accepted and then dropped, because its host's kernel does not support
 them. Pure.
 
-The engine only warns of a dropped option, but a task must not run without what it asked for.
+The engine only warns of a dropped option. ``common/nodes/engine_support.py`` says without which options a task may
+still run.
 """
 
 from collections.abc import Mapping
@@ -26,7 +27,7 @@ _OPTIONS = {
 
 def can_be_discarded(wanted: Mapping[str, Any]) -> bool:
     """Returns whether the ``HostConfig`` in ``wanted`` has an option that an engine drops without an error if the
-    kernel lacks support, and that a task must not run without, such as a memory limit or a cpuset.
+    kernel lacks support, such as a swap limit or a cpuset.
     """
     return not _OPTIONS.keys().isdisjoint(wanted)
 

@@ -69,7 +69,7 @@ from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.docker.swarm_mode import SWARM_MODE_ADVICE
-from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
+from pyswarm.common.nodes.engine_support import MEMORY_OPTIONS, unsupported_message, with_lacking
 from pyswarm.common.system.data_dirs import engine_dirs
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.common.types.image_checks import LOOKUP_TIMEOUT_S, TagLookup
@@ -242,7 +242,7 @@ class DockerEngine:
         networks without starting it. With ``egress``, a container that has overlay networks is also connected to
         the egress network.
 
-        If the engine has dropped a resource option that the kernel does not support, or refuses to connect a
+        If the engine has dropped a resource option that the task must not run without, or refuses to connect a
         network, the container is removed again and EngineError is raised. Raises NameConflict when another
         container has the name.
         """
@@ -272,7 +272,10 @@ class DockerEngine:
                 # An earlier attempt created the container, and connected all networks before it started it.
                 return info
             try:
-                if left_out := discarded(config["HostConfig"], host):
+                left_out = discarded(config["HostConfig"], host)
+                if left_out and (await self.info()).get("MemoryLimit") is False:
+                    left_out = [option for option in left_out if option not in MEMORY_OPTIONS]
+                if left_out:
                     raise EngineError(unsupported_message(left_out))
                 await self._connect_networks(info.id, networks, attachments, egress)
             except EngineUnavailable:

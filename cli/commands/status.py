@@ -182,6 +182,13 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
             "networks that you must replace",
         )
         lines += _command_lines(command_line("pyswarm swarm update --encrypted"), rights)
+    if ignored := found.get("IgnoredLimits"):
+        lines += _wrapped(
+            "NOTICE",
+            f"The memory limit of {abridged(ignored['Services'])} is not in force on "
+            f"{abridged(ignored['Nodes'])}, where the memory cgroup is off. Add cgroup_enable=memory to the "
+            "kernel's command line there, and reboot",
+        )
     if names := found.get("RebootRequired"):
         lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")
         lines += _command_lines(command_line("pyswarm node reboot", *names), rights)

@@ -1,6 +1,8 @@
 """Says which options of a task Docker Engine refuses or ignores on a host, and what to do about it. Pure.
 
-A node reports what its host lacks as extra entries in its list of engine plugins.
+A node reports what its host lacks as extra entries in its list of engine plugins. A task does not run without an
+option that it asks for, with one exception, as under Docker: on a host whose memory cgroup is off, a task runs
+without its ``MEMORY_OPTIONS``. The scheduler takes such a host last.
 """
 
 import re
@@ -10,6 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
+from pyswarm.common.compatibility.previous_release import runs_this_release
 from pyswarm.common.types import NodeDescription, PluginDescription, TaskSpec
 from pyswarm.common.types.container import BindOptions, HostOptions, Mount, TmpfsOptions, VolumeOptions
 
@@ -35,8 +38,11 @@ _NEEDS_ENGINE: dict[str, tuple[Api, str]] = {
     "volume-subpath": ((1, 45), "26.0"),
     "a tmpfs option": ((1, 46), "27.0"),
 }
+#: The options that need the memory cgroup.
+MEMORY_OPTIONS: Final = ("limit-memory", "memory-reservation", "memory-swap", "memory-swappiness")
+_LACKS_MEMORY_CGROUP = PluginDescription(type=PLUGIN_TYPE, name=f"{_LACKS_PREFIX}limit-memory")
 _USUAL_CAUSES = {
-    "limit-memory": "its memory cgroup is off; boot it with cgroup_enable=memory, or remove the limit",
+    "limit-memory": "its memory cgroup is off; boot it with cgroup_enable=memory, or upgrade its pyswarm",
     "memory-swappiness": "cgroup v2 has no swappiness; remove it with --memory-swappiness -1",
 }
 #: What an engine with ``userns-remap`` refuses.
@@ -48,6 +54,11 @@ class EngineNeeds(NamedTuple):
 
     options: tuple[str, ...] = ()
     cpuset: str = ""
+
+    @property
+    def uses_memory_cgroup(self) -> bool:
+        """Whether one of the options has an effect only on a host that has the memory cgroup."""
+        return any(option in MEMORY_OPTIONS for option in self.options)
 
 
 def needs_of(spec: TaskSpec) -> EngineNeeds:
@@ -124,6 +135,16 @@ def _with_plugins(description: NodeDescription, names: list[str]) -> NodeDescrip
     return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
 
 
+def lacks_memory_cgroup(description: NodeDescription) -> bool:
+    """Returns whether a node has reported that its host cannot limit the memory of containers."""
+    return _LACKS_MEMORY_CGROUP in description.engine.plugins
+
+
+def ignores_memory_limit(spec: TaskSpec, description: NodeDescription) -> bool:
+    """Returns whether tasks of ``spec`` have options for their memory that would not be in force on a node."""
+    return lacks_memory_cgroup(description) and needs_of(spec).uses_memory_cgroup
+
+
 def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
     """Returns why a node cannot run a task with these needs, and what to do. Returns "" if nothing that the node
     has reported speaks against it.
@@ -133,8 +154,10 @@ def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
     if api and (found := too_old(needs, (int(api[1]), int(api[2])), engine.engine_version)):
         return found
     reported = {plugin.name for plugin in engine.plugins if plugin.type == PLUGIN_TYPE}
+    # An agent of the previous release rejects a task whose memory limit the engine has dropped.
+    is_lenient = _LACKS_MEMORY_CGROUP.name in reported and runs_this_release(description)
     for option in needs.options:
-        if _LACKS_PREFIX + option in reported:
+        if _LACKS_PREFIX + option in reported and not (is_lenient and option in MEMORY_OPTIONS):
             return unsupported_message([option])
     cpus = next((name.removeprefix(_CPUS_PREFIX) for name in reported if name.startswith(_CPUS_PREFIX)), "")
     if all(map(_CPU_LIST.fullmatch, (needs.cpuset, cpus))) and not _cpus_in(needs.cpuset) <= _cpus_in(cpus):

@@ -86,6 +86,15 @@ class OpenPort(Object, frozen=True, kw_only=True):
     remedy: str
 
 
+class IgnoredLimits(Object, frozen=True, kw_only=True):
+    """The services whose memory limits are not in force, and the nodes without the memory cgroup on which they
+    run. ``status`` lists them, but not as a problem.
+    """
+
+    services: tuple[str, ...]
+    nodes: tuple[str, ...]
+
+
 class ClearTraffic(Object, frozen=True, kw_only=True):
     """Containers' traffic that crosses public addresses in clear. ``status`` lists it, but not as a problem."""
 
@@ -176,5 +185,6 @@ class SwarmStatus(Object, frozen=True):
     subjects: dict[str, ProblemSubject] = {}
     newer_images: tuple[ImageNotice, ...] = ()
     clear_traffic: ClearTraffic | None = None
+    ignored_limits: IgnoredLimits | None = None
     #: Whether the daily backups are in clear text until somebody has been shown the recovery key.
     recovery_key_unseen: bool = False

@@ -62,6 +62,7 @@ class Check(Enum):
     UNPROTECTED_DATA = "unprotected-data"
     OPEN_PORTS = "open-ports"
     CLEAR_TRAFFIC = "clear-traffic"
+    IGNORED_LIMITS = "ignored-limits"
     NEWER_IMAGES = "newer-images"
     SUBJECTS = "subjects"
 

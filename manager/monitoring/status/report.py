@@ -44,6 +44,7 @@ from pyswarm.common.types.image_checks import ImageNotice
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
     ClearTraffic,
+    IgnoredLimits,
     ManagerCount,
     NodeCount,
     OpenPort,
@@ -69,6 +70,7 @@ from pyswarm.manager.monitoring.status.domains import certificate_problems, requ
 from pyswarm.manager.monitoring.status.drills import drill_problems
 from pyswarm.manager.monitoring.status.elections import repeated_elections
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
+from pyswarm.manager.monitoring.status.ignored_limits import ignored_limits
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.newer_images import image_notices
@@ -209,6 +211,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         unprotected=hints.unprotected,
         open_ports=hints.open_ports,
         clear_traffic=hints.clear_traffic,
+        ignored_limits=hints.ignored_limits,
         host_loss=hints.host_loss,
         newer_images=hints.newer_images,
     )
@@ -278,6 +281,7 @@ class _Hints:
     unprotected: tuple[Unprotected, ...] = ()
     open_ports: tuple[OpenPort, ...] = ()
     clear_traffic: ClearTraffic | None = None
+    ignored_limits: IgnoredLimits | None = None
     host_loss: str = ""
     newer_images: tuple[ImageNotice, ...] = ()
 
@@ -290,6 +294,8 @@ def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks
         hints.open_ports = open_ports(view)
     with checks.running(Check.CLEAR_TRAFFIC):
         hints.clear_traffic = clear_traffic(view)
+    with checks.running(Check.IGNORED_LIMITS):
+        hints.ignored_limits = ignored_limits(view)
     with checks.running(Check.HOST_LOSSES):
         hints.host_loss = swarm_summary(view, facts.loss_plans)
     with checks.running(Check.NEWER_IMAGES):

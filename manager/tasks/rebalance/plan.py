@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from pyswarm.common.nodes.engine_support import ignores_memory_limit, lacks_memory_cgroup
 from pyswarm.common.types import Task
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
@@ -71,15 +72,19 @@ def _best_task(
     """Returns the task to move from the node ``source`` to the node ``target``, or None if none of ``tasks``
     should move there.
 
-    The task must pass the scheduler's filters on the target, and keep its service's spread. Its service must have
-    more tasks on the source than on the target, and the service with the largest difference is preferred.
-    ``filters`` caches each service's filters.
+    The task must pass the scheduler's filters on the target, and keep its service's spread and its memory limit.
+    Its service must have more tasks on the source than on the target, and the service with the largest difference
+    is preferred. ``filters`` caches each service's filters.
     """
     first_of = {task.service_id: task for task in reversed(list(tasks))}
     gains = {key: source.by_service[key] - target.by_service.get(key, 0) for key in first_of}
     for task in sorted(first_of.values(), key=lambda task: (-gains[task.service_id], task.service_name)):
         if gains[task.service_id] <= 0:
             break
+        if ignores_memory_limit(task.spec, target.node.description) and not lacks_memory_cgroup(
+            source.node.description
+        ):
+            continue
         if task.service_id not in filters:
             filters[task.service_id] = NodeFilters(snapshot.requirements_of(task), snapshot.policy)
         if filters[task.service_id].failed(target) is None and _keeps_spread(task, source, target, snapshot):

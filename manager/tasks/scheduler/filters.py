@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
-from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
+from pyswarm.common.nodes.engine_support import EngineNeeds, lacks_memory_cgroup, refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.cluster import Policy
@@ -151,6 +151,8 @@ class OptionsFilter(Filter):
         return self.requirements.engine != EngineNeeds()
 
     def check(self, load: NodeLoad) -> bool:
+        if self.requirements.needs_memory_cgroup and lacks_memory_cgroup(load.node.description):
+            return False
         return not refusal(self.requirements.engine, load.node.description)
 
     def explain(self, nodes: int) -> str:

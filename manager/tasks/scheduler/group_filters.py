@@ -10,7 +10,8 @@ from contextlib import ExitStack
 
 from msgspec.structs import replace
 
-from pyswarm.common.types import Service, Task
+from pyswarm.common.nodes.engine_support import ignores_memory_limit
+from pyswarm.common.types import Node, Service, Task
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.resources.volume_records.groups import Group, next_task, slot_count
 from pyswarm.manager.tasks.scheduler.filters import EngineFilter, Filter, NodeFilters, ReadyFilter
@@ -71,6 +72,14 @@ def wanted_tasks(group: Group) -> list[Task]:
     """
     slots = ((group.services[service_id], number) for service_id, number in group.slots)
     return [next_task(service, number) for service, number in slots if number <= slot_count(service)]
+
+
+def ignores_memory_limits(group: Group, node: Node) -> bool:
+    """Returns whether the memory limit of one of the group's services would not be in force on the node. Whatever
+    chooses a node for a group takes such a node last.
+    """
+    specs = (service.spec.task_template for service in group.services.values())
+    return any(ignores_memory_limit(spec, node.description) for spec in specs)
 
 
 def _runs_first(service: Service) -> bool:

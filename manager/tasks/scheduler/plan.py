@@ -19,6 +19,7 @@
 7. A task that is to take over from a running task, and fits on no node beside it, goes to that task's node if it
    fits once that task has ended.
 8. A restart that fits on no node is tried once where its slot has run, if only a route rules that node out.
+9. A task with a memory limit gets a node without the memory cgroup only if no other node can take the task.
 """
 
 import itertools
@@ -28,6 +29,7 @@ from contextlib import nullcontext
 import msgspec
 
 from pyswarm.common.causes import Caused, DecisionCause, TaskCause, caused
+from pyswarm.common.nodes.engine_support import lacks_memory_cgroup
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
@@ -44,7 +46,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     explain_all,
     no_suitable_node,
 )
-from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
+from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters, ignores_memory_limits
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.index import NodeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
@@ -286,10 +288,19 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
     or None for a task for which nothing has to be stored.
     """
     requirements = snapshot.requirements_of(tasks[0])
-    chooser: Chooser | None = None
+    #: The choosers, by whether they take only nodes with the memory cgroup.
+    choosers: dict[bool, Chooser] = {}
     unfit: frozenset[str] = frozenset()
     #: The error once no node is left. It also applies to the remaining tasks, which have the same requirements.
     err = ""
+
+    def choose(task: Task, *, needs_memory_cgroup: bool) -> TaskPlacement | None:
+        if (chooser := choosers.get(needs_memory_cgroup)) is None:
+            wanted = msgspec.structs.replace(requirements, needs_memory_cgroup=needs_memory_cgroup)
+            chooser = choosers[needs_memory_cgroup] = _chooser(tasks, wanted, snapshot, now_s)
+        load = chooser.take()
+        return None if load is None else _assign(task, load, snapshot, requirements, _describe_fit(chooser))
+
     for task in tasks:
         if task.spec.pyswarm.network_service and snapshot.owners is not None:
             yield _join_owner(task, snapshot.owners.task_for(task), snapshot)
@@ -320,13 +331,16 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
                 yield _assign(task, load, snapshot, requirements, why)
                 continue
             unfit |= kept
-        if chooser is None:
-            chooser = _chooser(tasks, requirements, snapshot, now_s)
-        load = chooser.take()
-        if load is not None:
-            yield _assign(task, load, snapshot, requirements, _describe_fit(chooser))
+        if requirements.engine.uses_memory_cgroup and (
+            placement := choose(task, needs_memory_cgroup=True)
+            or _place_on_predecessor(task, snapshot, needs_memory_cgroup=True)
+        ):
+            yield placement
             continue
-        err = chooser.explain()
+        if placement := choose(task, needs_memory_cgroup=False):
+            yield placement
+            continue
+        err = choosers[False].explain()
         yield _last_resort(task, snapshot) or _unplaced(task, err)
 
 
@@ -356,7 +370,13 @@ def _place_first_of_group(
         avoided = snapshot.cluster.failures.avoided(task, now_s)
         loads, present = snapshot.cluster.loads.values(), snapshot.groups.proxy_nodes(group, snapshot.cluster)
         yield from sorted(
-            loads, key=lambda load: (load.id not in present, avoided.get(load.id, 0), load.rank(task.service_id))
+            loads,
+            key=lambda load: (
+                load.id not in present,
+                ignores_memory_limits(group, load.node),
+                avoided.get(load.id, 0),
+                load.rank(task.service_id),
+            ),
         )
 
     if err := snapshot.groups.choose(task, group, lambda: snapshot.filters_for(group), best_first()):
@@ -432,14 +452,16 @@ def _restart_despite_route(task: Task, snapshot: SchedulerSnapshot) -> TaskPlace
     return _assign(task, load, snapshot, requirements, "this node may still have its networks")
 
 
-def _place_on_predecessor(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+def _place_on_predecessor(
+    task: Task, snapshot: SchedulerSnapshot, *, needs_memory_cgroup: bool = False
+) -> TaskPlacement | None:
     """Places a task on the node of the running task that it replaces, if it fits there once that task has ended.
 
     Returns None if the task replaces no running task, or does not fit.
     """
     predecessor = snapshot.cluster.predecessor_of(task)
     load = snapshot.cluster.loads.get(predecessor.node_id) if predecessor is not None else None
-    if predecessor is None or load is None:
+    if predecessor is None or load is None or (needs_memory_cgroup and lacks_memory_cgroup(load.node.description)):
         return None
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
     with snapshot.cluster.without(predecessor):
@@ -496,13 +518,16 @@ def _best_of(
     node_ids: Iterable[str], task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot
 ) -> NodeLoad | None:
     """Returns the least loaded of the given nodes that meets the task's requirements, or None if none does. The
-    number of the service's own tasks counts first.
+    number of the service's own tasks counts first, unless a node would ignore the task's memory limit.
     """
     filters = NodeFilters(requirements, snapshot.policy)
     loads = snapshot.cluster.loads
     ranks = [loads[node_id].rank(task.service_id) for node_id in node_ids if node_id in loads]
+    ranks.sort()
+    if requirements.engine.uses_memory_cgroup:
+        ranks.sort(key=lambda rank: lacks_memory_cgroup(loads[rank[-1]].node.description))
     # Ranking a node is cheaper than filtering it, and the best node usually passes.
-    return next((loads[rank[-1]] for rank in sorted(ranks) if filters.failed(loads[rank[-1]]) is None), None)
+    return next((loads[rank[-1]] for rank in ranks if filters.failed(loads[rank[-1]]) is None), None)
 
 
 def _data_reason(task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> str:

@@ -66,6 +66,8 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     subnets: tuple[tuple[str, str], ...] = ()
     #: Whether it is on an isolated network.
     isolated: bool = False
+    #: Whether only nodes with the memory cgroup count. The scheduler tries those first for a memory limit.
+    needs_memory_cgroup: bool = False
 
     def of_no_service(self) -> "TaskRequirements":
         """Returns a copy of these requirements without the service's ID and its maximum of replicas per node, so

@@ -16,6 +16,7 @@ from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot, groups_in
+from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 
@@ -56,11 +57,12 @@ def new_port_host(
     projects = _projects_with_port_host(group)
     preferred_ids = {node_id for other, node_id in placed if projects & _projects_with_port_host(other)}
 
-    def rank(node: Node) -> tuple[bool, bool, int, str]:
+    def rank(node: Node) -> tuple[bool, bool, bool, int, str]:
         # The first node's problem is reported, so nodes that are not active go last: their problem says least.
         is_closed = node.spec.availability is not NodeAvailability.ACTIVE
         tasks = sum(task.is_wanted for task in view.tasks.by_node(node.id))
-        return is_closed, node.id not in preferred_ids, tasks, node.description.hostname
+        is_apart = node.id not in preferred_ids
+        return is_closed, is_apart, ignores_memory_limits(group, node), tasks, node.description.hostname
 
     problems = []
     for node in sorted(view.nodes.values(), key=rank):

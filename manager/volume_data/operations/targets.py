@@ -19,7 +19,7 @@ from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
-from pyswarm.manager.tasks.scheduler.group_filters import wanted_tasks
+from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits, wanted_tasks
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
@@ -110,9 +110,9 @@ def candidate_nodes(view: View, lost: Volume) -> list[Node]:
     load = Counter(volume.node_id for volume in view.volumes.values())
     capacity = TargetCapacity(view, candidates)
 
-    def rank(node: Node) -> tuple[bool, bool, int, str]:
-        hostname = node.description.hostname
-        return bool(capacity.obstacle(group, node.id)), hostname != former_hostname, load[node.id], hostname
+    def rank(node: Node) -> tuple[bool, bool, bool, int, str]:
+        hostname, is_full = node.description.hostname, bool(capacity.obstacle(group, node.id))
+        return is_full, ignores_memory_limits(group, node), hostname != former_hostname, load[node.id], hostname
 
     return sorted(candidates, key=rank)
 

@@ -48,6 +48,7 @@ from pyswarm.manager.resources.volume_records.naming import (
 )
 from pyswarm.manager.resources.volume_records.outdated import given_up_on
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
 from pyswarm.manager.volume_data.backups import large, rates, records
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations import failover
@@ -377,7 +378,7 @@ class GroupPlanner:
             )
         refusals: list[LossObstacle] = []
         full: list[tuple[Node, str]] = []
-        for node in self._ranked_targets(lost, required or self._present_ids):
+        for node in self._ranked_targets(group, lost, required or self._present_ids):
             if (refusal := self._refusal(node, group, lost)) is not None:
                 refusals.append(refusal)
             elif obstacle := self.capacity.obstacle(group, node.id):
@@ -398,7 +399,7 @@ class GroupPlanner:
             )
         return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
 
-    def _ranked_targets(self, lost: Sequence[Volume], allowed_ids: Set[str]) -> list[Node]:
+    def _ranked_targets(self, group: Group, lost: Sequence[Volume], allowed_ids: Set[str]) -> list[Node]:
         """Returns the allowed target nodes in the order in which they are tried for the ``lost`` volumes."""
         hostname = hostname_of(self._view, lost[0])
         # After ``compose down`` there is no group, but the next ``up`` needs a slot's volumes on one node.
@@ -414,6 +415,7 @@ class GroupPlanner:
                 node.spec.availability is not NodeAvailability.ACTIVE,
                 any(volume_id(node.id, volume.spec.name) in self._failed for volume in lost),
                 node.id not in preferred,
+                ignores_memory_limits(group, node),
                 node.description.hostname != hostname,
                 len(self._volumes.get(node.id, ())) + len(self._placed.get(node.id, ())),
                 node.description.hostname,

@@ -32,6 +32,7 @@ from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, group_of
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
 from pyswarm.manager.volume_data.operations.steps import running_on
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity
 
@@ -114,7 +115,7 @@ def _new_target(view: View, group: Group, targets: Mapping[str, str], suits: Cal
     load = Counter(targets.values())
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
     candidates = [node for node in active if node.status.state is NodeState.READY and suits(node)]
-    ranked = sorted(candidates, key=lambda node: (load[node.id], node.id))
+    ranked = sorted(candidates, key=lambda node: (ignores_memory_limits(group, node), load[node.id], node.id))
     for node in ranked:
         if not TargetCapacity(view, [node]).obstacle(group, node.id):
             return node.id

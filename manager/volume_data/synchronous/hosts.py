@@ -23,6 +23,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.groups import Group, left_behind
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
 from pyswarm.manager.volume_data.standby.decisions import REPLACE_AFTER
@@ -101,7 +102,10 @@ def choose_standby(
         if node_id in others and fits(others[node_id]):
             return StandbyHostChoice(node_id)
     load = Counter(map(standby_id, view.volumes.values()))
-    ranked = sorted(filter(fits, others.values()), key=lambda n: (takes_quorum(view, n.id), load[n.id], n.id))
+    ranked = sorted(
+        filter(fits, others.values()),
+        key=lambda n: (takes_quorum(view, n.id), ignores_memory_limits(group, n), load[n.id], n.id),
+    )
     if not ranked:
         return StandbyHostChoice(reason=listed(view, reasons))
     roomy = (node for node in ranked if not TargetCapacity(view, [node]).obstacle(group, node.id))

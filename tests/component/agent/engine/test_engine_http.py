@@ -357,6 +357,13 @@ async def test_a_new_container_is_looked_at_only_for_options_that_the_kernel_may
     with pytest.raises(EngineError, match="this node's kernel does not support cpuset-cpus"):
         await engine.create(task, [], egress=True)
 
+    resources = msgspec.structs.replace(task.spec.resources, memory_swappiness=0)
+    task = msgspec.structs.replace(task, spec=msgspec.structs.replace(a_task("n").spec, resources=resources))
+    with pytest.raises(EngineError, match="cgroup v2 has no swappiness"):
+        await engine.create(task, [], egress=True)
+    fake.info["MemoryLimit"] = False
+    assert (await engine.create(task, [], egress=True)).id == "c1"
+
 
 @pytest.mark.parametrize(
     ("checks", "complaint"),

@@ -46,9 +46,8 @@ def with_options(**options: Any) -> TaskSpec:
 @pytest.mark.parametrize(
     ("spec", "lacking", "said"),
     [
-        (limited(memory_bytes=1 << 30), host(MemoryLimit=False), "cgroup_enable=memory"),
+        (limited(memory_bytes=1 << 30), host(MemoryLimit=False, reads=9), "cgroup_enable=memory"),
         (limited(nano_cpus=CPU), host(CpuCfsQuota=False), "does not support limit-cpu"),
-        (limited(nano_cpus=3 * CPU), host(reads=4), "fewer CPUs than the limit; upgrade pyswarm"),
         (TaskSpec(resources=ResourceRequirements(swap_bytes=0)), host(SwapLimit=False), "memory-swap"),
         (TaskSpec(resources=ResourceRequirements(memory_swappiness=0)), host(CgroupVersion="2"), "cgroup v2"),
         (with_options(cpuset_cpus="1"), host(cpus="0,2-3"), "only the CPUs 0,2-3"),
