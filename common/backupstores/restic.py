@@ -57,8 +57,8 @@ class Restic:
             for line in exc.stderr.splitlines():
                 if "Fatal: " in line and "There were" not in line:
                     reason = one_line(line.replace("Fatal: ", "restic: ", 1), MAX_ERROR_CHARS)
-                    raise _with_damage(ProgramFailed(reason, exc.exit_code, exc.stderr)) from None
-            raise _with_damage(exc) from None
+                    raise with_damage(ProgramFailed(reason, exc.exit_code, exc.stderr)) from None
+            raise with_damage(exc) from None
 
     async def run(self, *arguments: str, cwd: Path | None = None, launcher: Sequence[str] = ()) -> bytes:
         """Runs a command to its end and returns its output. Raises ProgramFailed."""
@@ -106,6 +106,6 @@ class Restic:
         return self._release_options
 
 
-def _with_damage(error: ProgramFailed) -> ProgramFailed:
-    """Returns an error of restic, with that cause if its message reports damage."""
+def with_damage(error: ProgramFailed) -> ProgramFailed:
+    """Returns the error of restic, or of a program that uses its words, with that cause if it reports damage."""
     return error.because(ErrorCause.DAMAGE) if tells_of_damage(str(error)) else error

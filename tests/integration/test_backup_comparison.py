@@ -27,6 +27,7 @@ from pyswarm.agent.volumes.backups.survey import is_unchanged, survey
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.backupstores.s3 import S3Store
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.types.backup import (
     Backup,
     BackupOrder,
@@ -128,6 +129,23 @@ async def node(
     made = ComparingNode(tmp_path, monkeypatch)
     yield made
     await made.host.jobs.stop()
+
+
+async def test_damage_in_the_backup_is_the_cause_of_a_failed_comparison(
+    node: ComparingNode, tmp_path: Path
+) -> None:
+    node.add("file")
+    await node.back_up()
+    (snapshot,) = tmp_path.rglob(node.backup.snapshot.id)
+    overwrite(snapshot)
+    order = CompareOrder(
+        volume=node.volume,
+        grant=node.host.grant,
+        snapshot_id=node.backup.snapshot.id,
+        started_at=node.backup.started_at,
+    )
+    status = await node.host.run(actions.COMPARE_BACKUP, order)
+    assert ErrorCause.DAMAGE in status.causes, status.error
 
 
 async def test_a_stale_file_is_found_and_read_again_but_a_changed_file_is_no_finding(node: ComparingNode) -> None:

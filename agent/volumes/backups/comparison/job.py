@@ -17,9 +17,9 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.rest import ServedRepository
-from pyswarm.common.backupstores.restic import Restic
+from pyswarm.common.backupstores.restic import Restic, with_damage
 from pyswarm.common.system.priority import lowest_priority
-from pyswarm.common.system.programs import NO_DEVICES, require_program, started
+from pyswarm.common.system.programs import NO_DEVICES, ProgramFailed, require_program, started
 from pyswarm.common.types.backup import CompareOrder, CompareResult
 from pyswarm.proto import jobs as actions
 
@@ -73,7 +73,10 @@ class ComparisonJob:
             note=str(new_note_path(self._sources.lists_directory, order.volume)),
         )
         argv = [*lowest_priority(), sys.executable, "-I", "-X", "utf8", "-m", live.__name__]
-        async with started(argv, stdin=PIPE) as process:
-            await process.write(msgspec.json.encode(request) + b"\n")
-            output = await process.stdout.read()
+        try:
+            async with started(argv, stdin=PIPE) as process:
+                await process.write(msgspec.json.encode(request) + b"\n")
+                output = await process.stdout.read()
+        except ProgramFailed as exc:
+            raise with_damage(exc) from None
         return msgspec.json.decode(output, type=CompareResult)
