@@ -60,7 +60,7 @@ def _has_fields_of(value: Any, original: Any) -> bool:
 
 @cache
 def entries() -> list[bytes]:
-    """Returns entries of every format: the golden entries, and an entry that creates each object."""
+    """Returns the golden entries, and an entry that creates each object."""
     written = golden(*sorted(path.name for path in GOLDEN.glob("entry_*.hex")))
     single = []
     for stored in objects():
@@ -72,7 +72,7 @@ def entries() -> list[bytes]:
 
 @cache
 def states() -> list[bytes]:
-    """Returns snapshots of every format: the whole store of each release, and a snapshot with each object."""
+    """Returns snapshots: the whole store of each release, and a snapshot with each object."""
     whole = golden("snapshot_v1.hex") + [recorded_store(version).snapshot()() for version in VERSIONS]
     single = []
     for stored in objects():

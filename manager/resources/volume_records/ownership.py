@@ -222,6 +222,11 @@ def as_found(volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
     return replace(volume, provenance=replace(known, made_for=stack if is_own else ""))
 
 
+def without_provenance(view: View) -> list[Volume]:
+    """Returns the records that have no provenance yet."""
+    return [volume for volume in view.volumes.values() if volume.provenance is None]
+
+
 def with_provenance(view: View, volume: Volume) -> Volume:
     """Returns the record with the provenance that the evidence shows, or the record itself if it has one."""
     return volume if volume.provenance is not None else replace(volume, provenance=_from_evidence(view, volume))

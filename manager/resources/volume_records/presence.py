@@ -94,7 +94,7 @@ class PresenceWatcher(StoreLoop):
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
-            lacking = [volume for volume in self.store.view.volumes.values() if volume.provenance is None]
+            lacking = ownership.without_provenance(self.store.view)
             await self.retries.update_each(_as_failed, lacking, _store_provenance, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()

@@ -38,12 +38,9 @@ async def test_every_host_is_asked_and_silent_ones_are_named() -> None:
         identities = [await cluster.add_worker(name) for name in ("h1", "h2")]
         overlay = RememberingOverlay()
         found = Finding("fdb", "missing", "M behind A", "app")
-        # As from an earlier release, which names no transport.
         named = ProbeResult("x", True, 1.5, transports=(TransportProbe("vxlan", True),))
         ingress = Finding("mtu", "failed", "too large", "front", repaired=False)
-        overlay.finds = NodeReport(
-            node_id="somebody else", reached=(ProbeResult("x", True, 1.5),), findings=(found, ingress)
-        )
+        overlay.finds = NodeReport(node_id="somebody else", reached=(named,), findings=(found, ingress))
         feed = query_feed(partial(register_network_queries, overlay=overlay, repair=AsyncMock(return_value=[])))
 
         def ready(tx: Any) -> None:

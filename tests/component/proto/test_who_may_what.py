@@ -203,7 +203,9 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
     host, _, port = manager.addr.rpartition(":")
 
     def joins(token: str) -> CertificateRequest:
-        return CertificateRequest(token=token, csr_pem=csr_pem, hostname="h9", addr="192.0.2.9")
+        return CertificateRequest(
+            token=token, csr_pem=csr_pem, hostname="h9", addr="192.0.2.9", reads=previous_release.FORMAT
+        )
 
     def returns(identity: TLSIdentity, key_pem: bytes) -> ReturnRequest:
         key = load_pem_private_key(key_pem, password=None)
@@ -231,6 +233,7 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
         ("POST", joining.RETURN_PATH, returns(member, member.key_pem), 400),
     ]
     paths = {value for name, value in vars(joining).items() if name.endswith("_PATH")}
+    paths.add(previous_release.DATA_PATH_CERTIFICATE_PATH)
     assert {path for _, path, _, _ in tries} == paths, "each path is tried"
     context = client_context([load_pem_x509_certificate(manager.cluster.root_ca_cert)])
     async with aiohttp.ClientSession() as session:

@@ -4,6 +4,7 @@ import pytest
 from fuzz.checks import findings, tried
 from fuzz.targets import TARGETS
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.manager.consensus.state.entry import schema_of
 
@@ -24,8 +25,8 @@ def test_damaged_inputs_are_refused_or_taken(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["entry", "snapshot"])
-def test_the_seeds_of_the_store_have_every_format(name: str) -> None:
-    assert {schema_of(data) for data in TARGETS[name].seeds()} == set(range(1, NEWEST_FORMAT + 1))
+def test_the_seeds_of_the_store_have_the_first_format_and_those_that_are_written(name: str) -> None:
+    assert {schema_of(data) for data in TARGETS[name].seeds()} >= {1, previous_release.FORMAT, NEWEST_FORMAT}
 
 
 @pytest.mark.parametrize(

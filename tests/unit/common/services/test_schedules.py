@@ -5,11 +5,9 @@ from datetime import datetime
 
 import pytest
 
-from pyswarm.common.compatibility.formats import decode_spec, encode_spec
 from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.schedules import read_schedule
-from pyswarm.common.types import ServiceSpec
 
 
 def next_after(expression: str, zone: str, moment: str) -> str:
@@ -66,8 +64,3 @@ def test_a_host_needs_no_time_zones_of_its_own() -> None:
 def test_mistakes_are_named(labels: dict[str, str], error: str) -> None:
     with pytest.raises(InvalidArgument, match=error):
         read_schedule(labels)
-
-
-def test_a_leader_of_release_0_3_refuses_a_schedule() -> None:
-    with pytest.raises(FailedPrecondition, match="upgrade"):
-        decode_spec(encode_spec(ServiceSpec(labels={SCHEDULE_LABEL: "@daily"})), ServiceSpec, 3)

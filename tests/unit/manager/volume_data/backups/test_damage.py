@@ -8,6 +8,7 @@ from support.state_objects import add
 from support.store import local_store
 
 from pyswarm.common.backupstores.keys import new_recovery_key
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     Cluster,
@@ -139,12 +140,12 @@ async def test_a_check_that_fails_marks_nothing_and_is_reported() -> None:
     assert list(damage_problems(store.view)) == []
 
 
-@pytest.mark.parametrize(
-    ("error", "doubted"), [("h1: restic: ciphertext verification failed", "b"), ("h1: no space left", None)]
-)
-async def test_a_backup_that_fails_on_damage_has_the_newest_one_read(error: str, doubted: str | None) -> None:
+@pytest.mark.parametrize(("cause", "doubted"), [(ErrorCause.DAMAGE, "b"), (ErrorCause.NO_ROOM, None)])
+async def test_a_backup_that_fails_on_damage_has_the_newest_one_read(
+    cause: ErrorCause, doubted: str | None
+) -> None:
     store, spec = await swarm(), OperationSpec(kind=records.BACKUP)
     op = Operation(id="op", spec=spec, data=msgspec.msgpack.encode(records.RepositoryUser(repository=REPOSITORY)))
-    found = damage.doubted_by(store.view, steps.aborted(op, error))
+    found = damage.doubted_by(store.view, steps.aborted(op, "h1: restic has failed", [cause]))
     due = damage.due_check(store.view, after(), {found.id} if found else ())
     assert (due and (due.backup.id, due.parts)) == (doubted and (doubted, 0))
