@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.labels import DUAL_STACK_LABEL, PORTS_ALLOW_LABEL
+from pyswarm.common.docker.labels import DUAL_STACK_LABEL
 from pyswarm.common.domains.labels import read_labels
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import UNKNOWN_PORT, PortFamilies
@@ -61,8 +61,7 @@ def is_ipv6_only(service: Service, port: PortConfig) -> bool:
 def _families_of(spec: ServiceSpec, domain_ports: Collection[int] = ()) -> PortFamilies:
     given = spec.get("EndpointSpec", {}).get("Ports", ())
     numbered = [(port.get("Protocol", "tcp"), port.get("PublishedPort", 0)) for port in given]
-    has_allowlist = bool(_labels_of(spec).get(PORTS_ALLOW_LABEL, "").strip())
-    return PortFamilies(spec.get("Labels") or {}, numbered, domain_ports=domain_ports, has_allowlist=has_allowlist)
+    return PortFamilies(spec.get("Labels") or {}, numbered, domain_ports=domain_ports)
 
 
 def _labels_of(spec: ServiceSpec) -> dict[str, str]:

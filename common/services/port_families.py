@@ -7,8 +7,8 @@ The rules:
   at most ``MAX_IPV6_PORTS`` ports over IPv6.
 - IPv6 clients are relayed, and so look like local clients. A mail server relays mail for those, and the target of
   a domain believes their ``X-Forwarded-For``. So TCP port 25 and a port whose target serves a domain are withheld
-  from IPv6, also in mode ``host``, unless the user asks for IPv6: with an IPv6 address, with one of the labels
-  ``ipv6-only`` and ``dual-stack``, or by listing the service's clients in ``pyswarm.ports.allow``.
+  from IPv6, also in mode ``host``, unless the user asks for IPv6: with an IPv6 address, or with one of the
+  labels ``ipv6-only`` and ``dual-stack``.
 - ``compose up`` writes these labels for ``0.0.0.0:8080:80`` and ``[::]:8080:80``. Unlike a field of the port, a
   label outlasts an update by Docker's client, and restarts no task.
 - A label lists ports such as ``25``, ``53/udp`` or ``8000-8010/tcp``, with commas or spaces between them. A port
@@ -128,7 +128,7 @@ class PortFamilies:
     """Tells whether each published port of one service answers over IPv4, IPv6 or both, from the service's labels.
 
     ``numbered`` has the protocol and the published number of each port in the service's spec. ``domain_ports`` are
-    the tasks' ports that serve the service's domains, and ``has_allowlist`` says that it lists its ports' clients.
+    the tasks' ports that serve the service's domains.
     """
 
     def __init__(
@@ -137,7 +137,6 @@ class PortFamilies:
         numbered: Iterable[tuple[str, int]],
         *,
         domain_ports: Collection[int],
-        has_allowlist: bool,
     ) -> None:
         self._ipv4_only = _entries(labels, IPV4_ONLY_LABEL)
         self._ipv6_only = _entries(labels, IPV6_ONLY_LABEL)
@@ -147,7 +146,6 @@ class PortFamilies:
                 self._with_ipv6 += parse_ports(label, labels.get(label, ""))
         self._numbered = set(numbered)
         self._domain_ports = domain_ports
-        self._has_allowlist = has_allowlist
 
     def is_withheld(self, protocol: str, published: int, target: int) -> bool:
         """Returns whether a port is closed over IPv6 because it may trust local addresses, and the user has not
@@ -156,7 +154,7 @@ class PortFamilies:
         serves_domain = target in self._domain_ports or UNKNOWN_PORT in self._domain_ports
         if protocol != "tcp" or not (serves_domain or _SMTP_PORT in (published, target)):
             return False
-        return not (self._has_allowlist or self._is_named(self._with_ipv6, protocol, published, target))
+        return not self._is_named(self._with_ipv6, protocol, published, target)
 
     def has_ipv6(self, protocol: str, published: int, target: int) -> bool:
         """Returns whether a port of the service's endpoint answers over IPv6 while the swarm's setting
@@ -201,6 +199,4 @@ def families_of(service: "Service", tasks: Iterable["Task"] = ()) -> PortFamilie
         known.update(task.port_of(domain) for task in serving)
         domain_ports |= known - {UNKNOWN_PORT} or {UNKNOWN_PORT}
     numbered = [(port.protocol, port.published_port) for port in (given.ports if given is not None else ())]
-    return PortFamilies(
-        service.spec.labels, numbered, domain_ports=domain_ports, has_allowlist=bool(endpoint.ports_allow)
-    )
+    return PortFamilies(service.spec.labels, numbered, domain_ports=domain_ports)

@@ -50,7 +50,7 @@ def over_ipv6(endpoint: Endpoint, labels: dict[str, str], *tasks: Task) -> list[
         (WITH_DOMAIN, {IPV6_ONLY_LABEL: "25"}, [25]),
         (WITH_DOMAIN, {DUAL_STACK_LABEL: "25", IPV4_ONLY_LABEL: "25"}, []),
         (WITH_DOMAIN, {DUAL_STACK_LABEL: "all"}, []),
-        (replace(WITH_DOMAIN, ports_allow=("2001:db8::/32",)), {}, [25, 8080, 8081]),
+        (replace(WITH_DOMAIN, ports_allow=("2001:db8::/32",)), {}, []),
     ],
 )
 def test_port_25_and_the_target_of_a_domain_are_relayed_only_on_request(
