@@ -155,7 +155,9 @@ def test_report_counts_an_open_connection_once_and_drops_nothing(isolated: World
             for _ in range(3):
                 udp.sendto(b"", server.getsockname())
             refused = isolated.refused()
-    assert refused.keys() == {("shop_web", "blog_db", protocol, 5432) for protocol in ("tcp", "udp")}
+    # The kernel repeats its reports on multicast groups at random times after an earlier test has used a group.
+    connections = {key for key in refused if key[2] != "igmp"}
+    assert connections == {("shop_web", "blog_db", protocol, 5432) for protocol in ("tcp", "udp")}
     assert refused["shop_web", "blog_db", "udp", 5432] == 3
 
 
