@@ -85,6 +85,8 @@ class DailyBackups:
         self._link = self._folder / "directory"
         #: This file exists while the leader last said that another manager has a daily backup.
         self._elsewhere = self._folder / "elsewhere"
+        #: This file exists if the swarm has gone on without this host, and had such a backup then.
+        self._superseded = self._folder / "superseded"
         self._handed_over = handed_over_key(volumes_dir, cluster_id)
 
     @classmethod
@@ -128,11 +130,23 @@ class DailyBackups:
 
     def note_elsewhere(self, is_elsewhere: bool) -> None:
         """Remembers whether another manager has a daily backup, for the time when this host cannot ask."""
+        _remove(self._superseded)
         if is_elsewhere:
             make_directory_durably(self._folder)
             write_durably(self._elsewhere, b"")
         else:
             _remove(self._elsewhere)
+
+    def note_leave(self, *, is_demoted: bool) -> None:
+        """Acts on this host's leave from a swarm that goes on, if another manager has a daily backup. A demoted
+        host gives its backups up. A manager that has left by force keeps them until it is uninstalled.
+        """
+        if not strict_path.exists(self._elsewhere):
+            return
+        if is_demoted:
+            self.give_up()
+        else:
+            write_durably(self._superseded, b"")
 
     def give_up(self) -> None:
         """Deletes the recovery key and the files in clear text. The encrypted files stay."""
@@ -145,11 +159,12 @@ class DailyBackups:
             self._forget()
 
     def uninstall(self) -> str:
-        """Removes what the host remembers of the daily backups. Unless another manager has a daily backup, the
-        files in clear text stay, and the recovery key is left for the user to take. Returns a warning of what
-        stays, or an empty text.
+        """Removes what the host remembers of the daily backups. Unless the host has left a swarm that went on
+        with another daily backup, the files in clear text stay, and the recovery key is left for the user to take.
+        Returns a warning of what stays, or an empty text.
         """
-        if strict_path.exists(self._elsewhere):
+        # The leader's last word is not enough: all managers of a lost swarm may be uninstalled with that word.
+        if strict_path.exists(self._superseded):
             self.give_up()
             return ""
         directory, warning = self.directory, ""

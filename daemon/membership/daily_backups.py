@@ -75,13 +75,14 @@ class DailyBackupWatch:
             self._noted = is_elsewhere
 
 
-def after_leaving(backups: DailyBackups, *, may_be_last: bool) -> None:
-    """Tidies up after this host has left its swarm. The key of its daily backups stays, as the host may have left
-    in order to restore the swarm. It blocks.
+def after_leaving(backups: DailyBackups, *, may_be_last: bool, is_demoted: bool = False) -> None:
+    """Tidies up after this host has left its swarm. A manager keeps the key of its daily backups, as it may have
+    left in order to restore the swarm. It blocks.
     """
     try:
         if may_be_last:
             backups.note_elsewhere(False)
+        backups.note_leave(is_demoted=is_demoted)
         backups.drop_unused_key()
     except OSError as exc:
         log.warning("cannot look after the daily backups on this host", reason=str(exc))

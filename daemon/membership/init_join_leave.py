@@ -403,7 +403,10 @@ class NodeService:
                 warnings.append(warning)
             warnings.append(save_proof(self._folders, timestamp(self._clock.now())))
             warnings += await self._end_tasks_and_forget(saves_key=may_be_last)
-            await asyncio.to_thread(after_leaving, self._daily_backups(membership), may_be_last=may_be_last)
+            # A host that was just demoted may still have a manager's membership, but needs no force.
+            is_demoted = membership.role != "manager" or not force
+            backups = self._daily_backups(membership)
+            await asyncio.to_thread(after_leaving, backups, may_be_last=may_be_last, is_demoted=is_demoted)
             log.info("left the swarm", node=membership.node_id, cluster=membership.cluster_id)
             return tuple(warning for warning in warnings if warning)
 

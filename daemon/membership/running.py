@@ -369,6 +369,8 @@ class RunningMembership:
         self._lock.forget()
         for folder in (self._folders.manager, self._folders.etcd):
             remove_tree_durably(folder)
+        if self._member is not None:
+            self._member.daily_backups.look_again()
 
     def daily_backup_written(self) -> None:
         """Has the leader told soon that this host has a daily backup."""

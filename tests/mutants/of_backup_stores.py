@@ -170,6 +170,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _DAILY,
     ),
     safeguard(
+        "daily-lost-swarm-trusts-others",
+        "a manager that has not left its swarm does not rely on the others' backups",
+        "DailyBackups.uninstall",
+        "self._superseded",
+        "self._elsewhere",
+        _DAILY,
+    ),
+    safeguard(
         "daily-key-by-any-path",
         "a file cannot name the path of its key",
         "opened_with_own_key",

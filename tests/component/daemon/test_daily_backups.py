@@ -154,6 +154,19 @@ def test_uninstalling_leaves_nothing_readable_if_another_manager_has_a_backup(ke
     assert (found.uninstall(), keyed.has(SECRET), keyed.has(KEY.encode())) == ("", False, False)
 
 
+def test_a_host_that_leaves_right_after_its_demotion_keeps_nothing_readable(keyed: Host) -> None:
+    keyed.write("swarm-20200102-030000.backup", clear_backup())
+    keyed.tell(is_worker=True, is_elsewhere=True)
+    after_leaving(keyed.backups, may_be_last=False, is_demoted=True)
+    assert (keyed.has(SECRET), keyed.has(KEY.encode()), keyed.file.exists()) == (False, False, True)
+
+
+def test_uninstalling_a_manager_that_has_not_left_keeps_its_backups_usable(keyed: Host) -> None:
+    keyed.tell(is_worker=False, is_elsewhere=True)
+    assert str(handed_over_key(keyed.volumes, "c1")) in keyed.backups.uninstall()
+    assert keyed.open(keyed.file.read_bytes()) == clear_backup()
+
+
 def test_uninstalling_the_last_manager_keeps_its_backups_usable_and_says_so(keyed: Host) -> None:
     keyed.tell(is_worker=False, is_elsewhere=True)
     after_leaving(keyed.backups, may_be_last=True)
