@@ -15,10 +15,11 @@ from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.agent.volumes.local.writes import was_written
 from pyswarm.common.docker.databases import (
     anonymous_database_paths,
+    database_mounts,
     require_database_in_place,
     task_keeps_database,
 )
-from pyswarm.common.docker.image_content import declared_volumes
+from pyswarm.common.docker.image_content import declared_variables, declared_volumes
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
     clean_path,
@@ -75,14 +76,15 @@ class ImageVolumes:
         the image is missing. Raises FailedPrecondition if a new image would leave the data of a project or of a
         known database behind, and the user has not chosen that.
         """
-        if not (self._keeps_all or (self._keeps_database and added_volumes(task.spec))):
+        has_database = bool(added_volumes(task.spec)) or any(database_mounts(task.spec.container_spec))
+        if not (self._keeps_all or (self._keeps_database and has_database)):
             return task
         image = image or await self._engine.image_store.find(task.spec.container_spec.image)
         if image is None:
             return task
         if self._keeps_all:
             return with_declared(task, declared_volumes(image.content))
-        require_database_in_place(task, declared_volumes(image.content))
+        require_database_in_place(task, declared_volumes(image.content), declared_variables(image.content))
         return task
 
     async def scan(self, container: ContainerInfo | None) -> None:

@@ -93,20 +93,43 @@ def anonymous_database_paths(container: ContainerSpec, volume_paths: Iterable[st
     return {clean_path(mount.target) for mount, _ in database_mounts(as_created) if is_anonymous_on_disk(mount)}
 
 
-def require_database_in_place(task: Task, declared: Collection[str]) -> None:
+def require_database_in_place(task: Task, declared: Collection[str], image_env: Iterable[str]) -> None:
     """Raises FailedPrecondition if the task's image has moved the ``VOLUME`` in which the earlier tasks of its
-    replica have kept a known database, so that the database would start empty. ``declared`` are the image's
-    ``VOLUME`` paths.
+    replica have kept a known database, so that the database would start empty. The same holds if the task mounts a
+    database's data where the image does not look for it. ``declared`` are the image's ``VOLUME`` paths, and
+    ``image_env`` its environment variables.
     """
     container, kept = without_volumes(task.spec).container_spec, added_volumes(task.spec)
     paths, mounted = set(map(clean_path, declared)), mounted_paths(container)
     former = sorted(anonymous_database_paths(container, kept) - paths - mounted)
-    if former and (empty := sorted(paths - mounted - kept.keys())):
+    empty = sorted(paths - mounted - kept.keys())
+    if former and empty:
         raise FailedPrecondition(
             f"the image has moved its VOLUME from {former[0]} to {', '.join(empty)}, so the database would start "
             f"empty: go back to the former image, or mount the volume {kept[former[0]]} where the image expects "
             "the data"
         )
+    as_run = replace(container, env=(*image_env, *container.env))
+    for mount, database in database_mounts(container):
+        for path in empty:
+            if mount.source and database_at(path) == database and _is_passed_over(as_run, mount, path, paths):
+                raise FailedPrecondition(
+                    f"the image keeps its data in {path} and not in {mount.target}, so the database would start "
+                    f"empty: go back to the former image, or mount {mount.source} where the image expects the data"
+                )
+
+
+def _is_passed_over(container: ContainerSpec, mount: Mount, volume_path: str, declared: Collection[str]) -> bool:
+    """Returns whether a database would use the image's ``VOLUME`` at ``volume_path`` instead of the mount.
+
+    A mount above that path is left alone, as it has never had the data, which the swarm keeps in the ``VOLUME``.
+    """
+    target, data_directory = clean_path(mount.target), _variable(container, "PGDATA")
+    if target in declared or PurePosixPath(volume_path).is_relative_to(target):
+        return False
+    if data_directory:
+        return _mount_at(container, data_directory) is None
+    return not PurePosixPath(target).is_relative_to(volume_path)
 
 
 def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:

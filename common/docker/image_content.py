@@ -69,6 +69,12 @@ def declared_volumes(content: ImageContent) -> list[str]:
     return list(config.get("Volumes") or ())
 
 
+def declared_variables(content: ImageContent) -> list[str]:
+    """Returns the environment variables that the image sets, each as ``NAME=VALUE``."""
+    _, _, config, _ = json.loads(content.text)
+    return list(config.get("Env") or ())
+
+
 def architecture_of(content: ImageContent) -> str:
     """Returns the CPU architecture that the image is made for, or "" if it names none."""
     return str(json.loads(content.text)[0])

@@ -63,6 +63,7 @@ from pyswarm.manager.resources.domains.protection import loss_warnings
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volume_records import release_service
+from pyswarm.manager.resources.volume_records.image_mounts import require_databases_in_use
 from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
 from pyswarm.manager.resources.volume_records.paths import with_paths
 from pyswarm.manager.resources.volume_records.pins import only_unpins
@@ -341,6 +342,7 @@ class ServiceChanges:
             changed = with_managed_mounts(changed, service)
             if not is_rollback:
                 check_mounts(callers_view(tx.view), changed, service)
+                require_databases_in_use(tx.view.volumes.values(), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
             changed = with_paths(tx, with_endpoint(tx.view, changed))
             tx.update(changed)

@@ -132,7 +132,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "moved-database-volume-ignored",
         "a database does not start empty on an image that has moved its VOLUME",
         "ImageVolumes.mounted",
-        "require_database_in_place(task, declared_volumes(image.content))",
+        "require_database_in_place(task, declared_volumes(image.content), declared_variables(image.content))",
         "pass",
         f"{_OUTSIDE}_is_refused_an_image_that_has_moved_its_volume",
     ),

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.object_names import MAX_COMPOSE_SERVICE_NAME_CHARS
 from pyswarm.common.docker.recorded_paths import MAX_PATHS, is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
@@ -321,6 +322,8 @@ def require_unused(view: View, volume: Volume) -> None:
     services = group_of(view, volume).services.values()
     names = {service.spec.name for service in services if volume.spec.name in service.paths}
     if names := names | {task.service_name for task in tasks_using(view, volume)}:
-        raise VolumeInUse(
-            f"remove {volume.spec.name}: it is in use by {abridged(sorted(names))}; run 'pyswarm compose down'"
+        is_of_project = all(PROJECT_LABEL in service.spec.labels for service in services)
+        remedy = (
+            "'pyswarm compose down'" if is_of_project else quoted_command("pyswarm service rm", *sorted(names))
         )
+        raise VolumeInUse(f"remove {volume.spec.name}: it is in use by {abridged(sorted(names))}; run {remedy}")

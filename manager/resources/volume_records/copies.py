@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
 from pyswarm.common.types import Volume
-from pyswarm.common.volumes.names import on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.trash_refs import trash_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import CURRENT, DataCondition, Dataset, RecoveryCopy, is_gone
@@ -71,9 +71,10 @@ def remedies(view: View, volume: Volume, fitting_node_id: str = "") -> str:
     """Returns advice, with commands, for a user whose tasks cannot get to the volume.
 
     The advice is to move the volume or, if its node is gone or no longer has it, to continue from a backup or
-    another copy. Starting with an empty volume is always offered last. The move names a placeholder for its
-    target, unless ``fitting_node_id`` is a node on which the tasks could run. No task waits for a
-    copy that is set aside, so the advice for such a copy on a node that is gone is only how to forget it.
+    another copy. Starting with an empty volume is offered last, except for a host path that is not lost, whose
+    record cannot be removed while a service uses it. The move names a placeholder for its target, unless
+    ``fitting_node_id`` is a node on which the tasks could run. No task waits for a copy that is set aside, so the
+    advice for such a copy on a node that is gone is only how to forget it.
     """
     if is_gone(view, volume.node_id) and (mark := set_aside_of(volume)) is not None:
         copy = newest_copy(view, volume)
@@ -85,9 +86,8 @@ def remedies(view: View, volume: Volume, fitting_node_id: str = "") -> str:
     removal = f"start empty with {in_quotes(removal_command(view, volume))}"
     if not Dataset(volume).is_lost(view):
         target = view.nodes.ref_of(fitting_node_id) if fitting_node_id else "NODE"
-        return (
-            f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), target)}, or {removal}"
-        )
+        move = f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), target)}"
+        return move if is_path(volume.spec.name) else f"{move}, or {removal}"
     if ways := [f"{what} with {in_quotes(command)}" for what, command in recoveries(view, volume)]:
         return ", or ".join([*ways, removal])
     return f"it has no standby or backup{' within reach' if Dataset(volume).copies(view) else ''}; {removal}"

@@ -4,9 +4,17 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import anonymous_database_paths
-from pyswarm.common.docker.image_volumes import is_cache, mounted_paths, taken_paths, with_volumes, without_volumes
+from pyswarm.common.docker.databases import anonymous_database_paths, keeps_database
+from pyswarm.common.docker.image_volumes import (
+    clean_path,
+    is_cache,
+    mounted_paths,
+    taken_paths,
+    with_volumes,
+    without_volumes,
+)
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import BackupSpec
 
@@ -48,6 +56,28 @@ def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
         if is_own and (task.slot or volume.node_id == task.node_id):
             names[mount.target] = volume.spec.name
     return names
+
+
+def require_databases_in_use(volumes: Iterable[Volume], changed: Service, present: Service) -> None:
+    """Raises FailedPrecondition if an update would hide the recorded volume of a known database outside Compose
+    projects behind another mount, so that the database would start without its data.
+    """
+    before, container = (service.spec.task_template.container_spec for service in (present, changed))
+    sources = {mount.source for mount in container.mounts}
+    new_paths = {clean_path(m.target) for m in container.mounts if m.source}
+    new_paths -= {clean_path(mount.target) for mount in before.mounts if mount.source}
+    if not new_paths or not keeps_database(changed.spec):
+        return
+    for volume in volumes:
+        mount = volume.spec.image_mount
+        if mount is None or mount.service_id != changed.id or volume.spec.name in sources:
+            continue
+        if mount.target in new_paths and goes_with_service(volume, present):
+            raise FailedPrecondition(
+                f"{changed.spec.name} has its data in the volume {volume.spec.name}, which the new mount at "
+                f"{mount.target} would hide: make that volume the mount's source, or remove the service and "
+                "create it again, which moves the volume into the trash"
+            )
 
 
 def goes_with_service(volume: Volume, removed: Service) -> bool:

@@ -40,6 +40,10 @@ from support.swarm import SoleLeader
 IMAGE_WITH_VOLUME, IMAGE_PATH = "cache", "/var/cache"
 #: Further images, each with its ``VOLUME``.
 IMAGE_PATHS = {"pg:17": "/var/lib/postgresql/data", "pg:18": "/var/lib/postgresql", "app:1": "/a", "app:2": "/b"}
+_IMAGE_VARIABLES = {
+    "pg:17": ["PGDATA=/var/lib/postgresql/data"],
+    "pg:18": ["PGDATA=/var/lib/postgresql/18/docker"],
+}
 #: How long a host is silent before its node counts as down.
 DOWN_AFTER_S = 5.0
 
@@ -286,7 +290,7 @@ def _with_image_volume(task: Task) -> Task:
     container = task.spec.container_spec
     if task_keeps_database(task) and container.image in IMAGE_PATHS:
         declared = [IMAGE_PATHS[container.image]]
-        require_database_in_place(task, declared)
+        require_database_in_place(task, declared, _IMAGE_VARIABLES.get(container.image, ()))
         anonymous = anonymous_database_paths(container, declared)
         names = {path: hashlib.sha256(f"{task.id}{path}".encode()).hexdigest() for path in anonymous}
         return with_volumes(task, names | added_volumes(task.spec))

@@ -227,6 +227,38 @@ def test_an_image_that_moves_its_volume_pauses_the_update(admin: Admin) -> None:
     assert [other.uid for other in admin.records()] == [record.uid], "a volume that is mounted by its name stays"
 
 
+@pytest.mark.parametrize("mount", [BIND, f"--mount source=data,target={PGDATA}"], ids=["bind", "named"])
+def test_an_image_that_passes_the_mounted_data_over_pauses_the_update(admin: Admin, mount: str) -> None:
+    admin.create(mount)
+    (old,) = admin.running()
+    admin.run("service update -d --no-resolve-image --image pg:18 db")
+    assert [task.id for task in admin.running()] == [old.id]
+    assert "where the image expects the data" in admin.run("service ps --no-trunc db")
+    admin.run(f"service update -d --env-add PGDATA={PGDATA} db")
+    assert [task.spec.container_spec.image for task in admin.running()] == ["pg:18"]
+
+
+def test_a_new_mount_may_not_hide_the_recorded_volume(admin: Admin) -> None:
+    admin.create("")
+    (record,) = admin.records()
+    refused = admin.world.pyswarm("service", "update", "-d", "--mount-add", f"source=new,target={PGDATA}", "db")
+    assert (refused.is_ok, record.spec.name in refused.output) == (False, True)
+    admin.run(f"service update -d --mount-add source={record.spec.name},target={PGDATA} db")
+    assert admin.data() == (1, 2)
+
+
+def test_the_commands_that_are_suggested_for_a_path_on_a_drained_host_work(admin: Admin) -> None:
+    admin.create(BIND)
+    home = admin.home()
+    admin.run(f"node update --availability drain {home.name}")
+    advice = admin.run("service why db")
+    assert ("volume move" in advice, "volume rm" in advice) == (True, False)
+    assert "'pyswarm service rm db'" in admin.world.pyswarm("volume", "rm", f"{home.name}:{PATH}").output
+    admin.run("service rm db")
+    admin.run(f"volume rm {home.name}:{PATH}")
+    assert not admin.records()
+
+
 def test_the_mark_of_a_discarded_volume_is_stored_in_format_10() -> None:
     volume, golden = Volume(id="v", is_discarded=True), GOLDEN.read_text().strip()
     assert format_of(volume) == previous_release.NEW_FORMAT
