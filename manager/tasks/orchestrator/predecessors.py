@@ -1,0 +1,48 @@
+"""Records in each task that is created during an update what the update has to know about the slot's old task. The
+old task may be deleted before the update asks. Pure.
+
+- The new task *may lack a node* if the old task had no node either, or required the same of a node. Then the new
+  version is not the reason why the slot is empty. The task loses that excuse if the update stops a task for it.
+- The new task *may complete* if the old task has completed, or if there was none. Tasks that never ran do not
+  count, and neither do earlier attempts of the same version.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Task, TaskState
+from pyswarm.manager.consensus.state.taskhistory import may_have_run
+from pyswarm.manager.tasks.scheduler.requirements import requirements_of
+
+
+def with_facts_of_predecessor(task: Task, earlier: Sequence[Task]) -> Task:
+    """Returns a new task with ``may_lack_node`` and ``may_complete``. ``earlier`` are the other tasks of its slot,
+    the newest first.
+    """
+    if not earlier:
+        return replace(task, may_lack_node=True, may_complete=True)
+    old = [other for other in earlier if other.spec_version != task.spec_version]
+    ran = next(filter(may_have_run, old), None)
+    return replace(
+        task,
+        may_lack_node=_has_same_chances(task, old) if old else earlier[0].may_lack_node,
+        may_complete=earlier[0].may_complete if ran is None else ran.status.state is TaskState.COMPLETE,
+    )
+
+
+def _has_same_chances(task: Task, old: Sequence[Task]) -> bool:
+    """Returns whether the slot's old version would find no node if the new task finds none."""
+    if old[0].lacks_node and not any(other.is_serving for other in old):
+        return True
+    new, former = requirements_of(task), requirements_of(old[0])
+    # Each image has a mark of its own, which says nothing about the nodes that can run it.
+    return replace(new, platform=new.platform._replace(image_mark=former.platform.image_mark)) == former
+
+
+def without_excuse(in_slot: Sequence[Task]) -> list[Task]:
+    """Returns the slot's tasks that have no node yet, without ``may_lack_node``. Call it when the update has
+    stopped a task of the slot, because the update must not go on emptying slots that it cannot fill.
+    """
+    waiting = (task for task in in_slot if task.may_lack_node and task.is_wanted and not task.is_placed)
+    return [replace(task, may_lack_node=False) for task in waiting]

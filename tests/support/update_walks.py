@@ -1,0 +1,76 @@
+"""Random rolling updates beside drained, lost and full hosts, in virtual time. A seed decides everything.
+
+A property is a function of the ``UpdateWalk``, which ``run`` calls after every tenth of a second.
+"""
+
+import random
+from collections.abc import Callable
+from typing import Any
+
+from pyswarm.common.types import SECOND_NS, NodeAvailability, Resources, Task, TaskState, UpdateConfig
+from pyswarm.common.types.service import Placement, ResourceRequirements
+from support.swarm import Swarm
+from support.user import User
+
+_GIB = 1 << 30
+_STEP_S = 0.1
+
+
+class UpdateWalk:
+    """One update of the service ``web`` from the image ``v1`` to ``v2``. Hosts leave before or during the update,
+    and the remaining hosts may have no room for the replicas of these hosts.
+    """
+
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        self.swarm = Swarm()
+        self.user = User(self.swarm)
+        self.hosts = self.random.randint(3, 5)
+        self.replicas = self.hosts + self.random.randint(-1, 1)
+        limit = self.random.choice(["none", "per-node", "memory"])
+        # On full hosts, a new task cannot start first.
+        order = "stop-first" if limit == "memory" else self.random.choice(["stop-first", "start-first"])
+        self.config = UpdateConfig(parallelism=self.random.randint(1, 2), order=order, monitor_ns=SECOND_NS)
+        self.starts_first = order == "start-first" and limit == "none"
+        #: The arguments of ``service_spec`` that both versions have.
+        self.spec: dict[str, Any] = {"replicas": self.replicas, "update_config": self.config}
+        if limit == "per-node":
+            self.spec["placement"] = Placement(max_replicas=1)
+        elif limit == "memory":
+            self.spec["resources"] = ResourceRequirements(reservations=Resources(memory_bytes=_GIB))
+        #: The slots whose host has left during the update.
+        self.displaced: set[int] = set()
+
+    async def start(self) -> None:
+        """Starts the swarm and the old version, and may take a host away."""
+        await self.swarm.start(self.hosts, Resources(nano_cpus=SECOND_NS, memory_bytes=_GIB))
+        await self.user.create("web", image="v1", **self.spec)
+        await self.swarm.clock.advance(1)
+        if self.random.random() < 0.7:
+            await self._take_away("node-h1")
+            await self.swarm.clock.advance(1)
+        self.displaced.clear()
+        self.swarm.agents.start_s, self.swarm.agents.stop_s = 0.5, 0.3
+
+    async def run(self, *properties: Callable[["UpdateWalk"], None], duration_s: float = 12.0) -> None:
+        """Updates the service, may take another host away meanwhile, and checks the properties all along."""
+        await self.user.update("web", image="v2", **self.spec)
+        loss_step = self.random.randrange(50)
+        for step in range(round(duration_s / _STEP_S)):
+            if step == loss_step and step < 30:
+                await self._take_away("node-h2")
+            await self.swarm.clock.advance(_STEP_S)
+            for check in properties:
+                check(self)
+
+    async def _take_away(self, node_id: str) -> None:
+        self.displaced |= {task.slot for task in self.user.wanted("web") if task.node_id == node_id}
+        if self.random.random() < 0.5:
+            await self.swarm.agents.lose(node_id)
+        else:
+            await self.swarm.agents.set_availability(node_id, NodeAvailability.DRAIN)
+
+    def running(self) -> list[Task]:
+        """Returns the service's tasks that run, and are to go on."""
+        tasks = (task for task in self.user.wanted("web") if task.status.state is TaskState.RUNNING)
+        return [task for task in tasks if task.node_id not in self.swarm.agents.cut]
