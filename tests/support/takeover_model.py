@@ -87,6 +87,8 @@ class Site:
         self.docker.services = {"db": service("db", "data"), "shards": service("shards", "s{{.Task.Slot}}", 3)}
         self.records: dict[str, bytes] = {}
         self.saved: dict[str, Swarm] = {}
+        #: The content of every host's ``daemon.json``.
+        self.engine_settings: dict[str, object] = {}
         self.owners: dict[str, str] = {}
         #: The replicas that have started without their data; None if that fails the test.
         self.strays: list[tuple[str, int]] | None = None
@@ -211,7 +213,10 @@ class _Api:
                 getattr(swarm, kind)[key]["Spec"] = body
             case ["pyswarm", "move-in", "services", key]:
                 assert swarm.homes is not None
-                swarm.services.setdefault(key, {"ID": key, "Spec": body["Spec"]})
+                prepared = {"Spec": {**body["Spec"], "EndpointSpec": {"Mode": "dnsrr"}}}
+                stored = swarm.services.setdefault(key, {"ID": key, **prepared, "Pyswarm": {"StoppedAt": "now"}})
+                if "Start" in body and stored.pop("Pyswarm", None):
+                    stored["Spec"]["EndpointSpec"] = body["Spec"].get("EndpointSpec", {})
                 swarm.homes |= {(key, r["Slot"]): r["NodeID"] for r in body.get("Start", {}).get("Replicas", ())}
             case _:
                 raise AssertionError(path)
@@ -240,6 +245,7 @@ class _Machine(Machine):
             mtus={node(self.name)["Status"]["Addr"]: 1500},
             expires_at=datetime.now(UTC) + timedelta(days=90),
             has_saved_state=self.name in self._site.saved,
+            engine_settings=self._site.engine_settings,
         )
 
     def read_record(self) -> Record | None:

@@ -59,17 +59,19 @@ class GoingBack:
         self._unlock_key = unlock_key
 
     def check(self) -> Check:
-        """Looks at the hosts and at the new swarm, unless the undo has got past that. Changes nothing."""
+        """Looks at the hosts and at the new swarm, as far as the remaining steps need them. Changes nothing."""
         record = self._journal.record
-        if Step.FREEZE not in steps_back(record):
-            return Check()
+        if Step.FREEZE not in (steps := steps_back(record)):
+            found = self._journal.each(_obstacles_in_settings) if Step.RESTORE in steps else []
+            return Check([text for texts in found for text in texts])
         hosts = self._hosts()
         obstacles = list(way_back.host_obstacles(record, hosts, datetime.now(UTC)))
         changes: list[way_back.Change] = []
         if (swarm := self._new_swarm()) is not None:
             services = self._services_in(swarm, hosts)
             obstacles += way_back.swarm_obstacles(record.inventory, swarm, services)
-            changes += way_back.changes(record, way_back.summary(swarm))
+            changes += way_back.changes(record, way_back.summary(swarm, record.inventory.services))
+            changes += way_back.unlisted_changes(record, swarm)
         containers = [
             f"{host.hostname}/{container['Name'].lstrip('/')}"
             for host in hosts.values()
@@ -306,6 +308,11 @@ class GoingBack:
         if journal.record.has_reached(Step.PAUSE):
             actions.set_availabilities(journal, docker, self._availabilities(keeps_pause=True))
         journal.each(lambda machine, _: actions.remove_helpers(machine))
+
+
+def _obstacles_in_settings(machine: Machine, member: Member) -> list[str]:
+    """Returns what keeps an engine from starting in swarm mode. It does not ask the engine, which may be down."""
+    return list(way_back.engine_obstacles(HostContents(machine.hostname, {}, machine.facts(member.data_root))))
 
 
 def _wait_for_gossip(machine: Machine, member: Member) -> None:

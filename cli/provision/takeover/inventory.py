@@ -56,7 +56,10 @@ class HostFacts(NamedTuple):
     #: When the engine's certificate as a node of Docker Swarm expires.
     expires_at: datetime | None = None
     can_restart_engine: bool = True
-    has_live_restore: bool = False
+    #: The content of the engine's ``daemon.json``, which counts from the engine's next start.
+    engine_settings: Mapping[str, object] = {}
+    #: Why the engine would not start with that file; empty if it would.
+    settings_error: str = ""
     has_python: bool = True
     has_docker_command: bool = True
     has_saved_state: bool = False

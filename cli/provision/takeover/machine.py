@@ -40,7 +40,10 @@ fact routes "$(ip -j -4 route)"
 fact links "$(ip -j -4 addr show up)"
 fact certificate "$(base64 -w0 {root}/swarm/certificates/swarm-node.crt)"
 systemctl cat docker.service >/dev/null && fact unit
-grep -Eq '"live-restore" *: *true' {config} && fact live_restore
+fact settings "$(base64 -w0 {config})"
+if [ -e {config} ] && dockerd --help | grep -q -e --validate; then
+  said=$(dockerd --validate --config-file {config} 2>&1) || fact settings_error "$(echo $said)"
+fi
 command -v python3 >/dev/null && fact python
 command -v docker >/dev/null && fact docker
 [ ! -d {directory}/swarm ] || fact saved
@@ -287,6 +290,15 @@ def _decoded(lines: Iterable[str]) -> Record | None:
         raise CliError(f"cannot read the record in {DIRECTORY} ({exc}): use the release that wrote it") from exc
 
 
+def _parse_settings(data: bytes) -> tuple[Mapping[str, object], str]:
+    """Returns the settings in an engine's ``daemon.json``, and why the file is invalid or else an empty text."""
+    try:
+        settings = json.loads(data) if data.strip() else {}
+    except ValueError as exc:
+        return {}, f"it is no valid JSON: {exc}"
+    return (settings, "") if isinstance(settings, dict) else ({}, "it is no JSON object")
+
+
 def parse_facts(lines: Iterable[str]) -> HostFacts:
     """Parses the ``NAME=VALUE`` lines of the script that looks at a host."""
     values = dict(line.partition("=")[::2] for line in lines)
@@ -295,6 +307,7 @@ def parse_facts(lines: Iterable[str]) -> HostFacts:
     )
     links = ip_objects(values.get("links", ""))
     pem = base64.b64decode(values.get("certificate", ""))
+    settings, settings_error = _parse_settings(base64.b64decode(values.get("settings", "")))
     return HostFacts(
         listening=frozenset(values.get("listening", "").split()),
         routes=tuple(route["dst"] for route in routes if route.get("dst", "default") != "default"),
@@ -303,7 +316,8 @@ def parse_facts(lines: Iterable[str]) -> HostFacts:
         },
         expires_at=x509.load_pem_x509_certificate(pem).not_valid_after_utc if pem else None,
         can_restart_engine="unit" in values,
-        has_live_restore="live_restore" in values,
+        engine_settings=settings,
+        settings_error=values.get("settings_error") or settings_error,
         has_python="python" in values,
         has_docker_command="docker" in values,
         has_saved_state="saved" in values,

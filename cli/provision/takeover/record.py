@@ -208,7 +208,7 @@ class Record(Struct, frozen=True, kw_only=True):
     inventory: Inventory
     #: The SHA-256 of Docker Swarm's unlock key; empty without autolock.
     unlock_digest: str = ""
-    #: What the new swarm had when its services started, as ``way_back.summary`` describes it.
+    #: What the new swarm had before its first service started, as ``way_back.summary`` describes it.
     baseline: dict[str, dict[str, str]] = {}
     returning: Returning | None = None
 

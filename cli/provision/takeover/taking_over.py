@@ -52,7 +52,7 @@ from pyswarm.cli.provision.takeover.survey import (
     survey_objects,
     without_empty_volumes,
 )
-from pyswarm.cli.provision.takeover.way_back import summary
+from pyswarm.cli.provision.takeover.way_back import foreseen_obstacles, summary
 from pyswarm.cli.shared.errors import CliError, DaemonError, ignoring_status
 from pyswarm.cli.shared.json_objects import JsonObject
 from pyswarm.cli.shared.output import table, warn
@@ -107,10 +107,15 @@ def check(machines: Sequence[Machine], before: Record | None, *, encrypted: bool
         # An earlier command has paused the nodes.
         former = {member.id: member for member in before.inventory.members}
         judged = replace(inventory, members=tuple(former.get(member.id, member) for member in inventory.members))
-    record = Record(serial=before.serial if before else 0, inventory=inventory, unlock_digest=key_digest(key))
+    serial = before.serial if before else 0
+    record = as_stored(Record(serial=serial, inventory=inventory, unlock_digest=key_digest(key)))
     return Check(
-        as_stored(record),
-        [*obstacles(survey, judged, datetime.now(UTC), prepared), *logins.obstacles],
+        record,
+        [
+            *obstacles(survey, judged, datetime.now(UTC), prepared),
+            *logins.obstacles,
+            *foreseen_obstacles(record.inventory, survey.by_node),
+        ],
         lines,
         logins.auths,
         all(host.facts.has_python for host in survey.hosts),
@@ -235,6 +240,12 @@ class TakingOver:
             body = {"Spec": _with_file_ids(service.spec, ids), "VirtualIPs": service.virtual_ips}
             auth = self._auths.get(_image_of(service), "")
             warn(_naming(f"service {service.name}", swarm.post, _path_of(service), body, registry_auth=auth))
+        self._take_baseline()
+
+    def _take_baseline(self) -> None:
+        journal = self._journal
+        baseline = summary(survey_objects(journal.swarm), journal.inventory.services)
+        journal.record = replace(journal.record, baseline=baseline)
 
     def _pause(self) -> None:
         journal = self._journal
@@ -283,6 +294,10 @@ class TakingOver:
         journal = self._journal
         inventory, swarm = journal.inventory, journal.swarm
         journal.each(lambda machine, _: _require_outside_docker_swarm(machine))
+        if not journal.record.baseline:
+            # Release 0.9 has begun this takeover.
+            self._take_baseline()
+            journal.run([Step.START], {})
         # A paused node has kept its tasks, so it is paused again only when they run.
         wanted = {m.id: "drain" if m.availability == "drain" else "active" for m in inventory.members}
         actions.set_availabilities(journal, swarm, wanted)
@@ -298,7 +313,6 @@ class TakingOver:
             }
             body = {"Spec": service.spec, "Start": start}
             actions.retried(f"start service {service.name}", partial(self._start_service, service, body))
-        journal.record = replace(journal.record, baseline=summary(survey_objects(swarm)))
 
     def _start_service(self, service: MovedService, body: JsonObject) -> None:
         self._journal.require_owner()

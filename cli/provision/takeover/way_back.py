@@ -83,11 +83,17 @@ class Round(NamedTuple):
     counts: dict[str, int]
 
 
-def summary(swarm: NewSwarm) -> Summary:
-    """Returns the settings of the swarm's objects by aspect, as texts that differ only if the settings do."""
+def summary(swarm: NewSwarm, former: Iterable[MovedService] = ()) -> Summary:
+    """Returns the settings of the swarm's objects by aspect, as texts that differ only if the settings do. Those
+    of the ``former`` services that are only prepared count with the ports that they get when they start.
+    """
+    endpoints = {service.id: service.spec.get("EndpointSpec") or {} for service in former}
     found: Summary = {}
     for service in swarm.services:
         spec = service["Spec"]
+        endpoint = spec.get("EndpointSpec") or {}
+        if _is_prepared(service):
+            endpoint = endpoints.get(service["ID"], endpoint)
         template = spec["TaskTemplate"]
         container = template["ContainerSpec"]
         found[f"service {spec['Name']}"] = {
@@ -98,7 +104,7 @@ def summary(swarm: NewSwarm) -> Summary:
             "environment": _text(container.get("Env")),
             "command": _text([container.get("Command"), container.get("Args")]),
             "labels": _text([spec.get("Labels"), container.get("Labels")]),
-            "ports": _text((spec.get("EndpointSpec") or {}).get("Ports")),
+            "ports": _text(endpoint.get("Ports")),
             "networks": _text(template.get("Networks")),
             "placement": _text(template.get("Placement")),
             "resources": _text(template.get("Resources")),
@@ -108,7 +114,7 @@ def summary(swarm: NewSwarm) -> Summary:
                 {
                     "container": without_keys(container, _OWN_IN_CONTAINER),
                     "task": without_keys(template, _OWN_IN_TEMPLATE),
-                    "endpoint": (spec.get("EndpointSpec") or {}).get("Mode") or "vip",
+                    "endpoint": endpoint.get("Mode") or "vip",
                 }
             ),
             _WRITES: "yes" if any(map(_may_get_data, container.get("Mounts") or ())) else "",
@@ -120,6 +126,13 @@ def summary(swarm: NewSwarm) -> Summary:
         labels = {k: v for k, v in (node["Spec"].get("Labels") or {}).items() if not k.startswith("pyswarm.")}
         found[f"node {node['Description']['Hostname']}"] = {"labels": _text(labels), "role": node["Spec"]["Role"]}
     return found
+
+
+def _is_prepared(service: Service) -> bool:
+    """Returns whether a service is as a takeover stores it at first: stopped, with ``dnsrr`` and without ports."""
+    endpoint = service["Spec"].get("EndpointSpec") or {}
+    is_stopped = bool((service.get("Pyswarm") or {}).get("StoppedAt"))
+    return is_stopped and endpoint.get("Mode") == "dnsrr" and not endpoint.get("Ports")
 
 
 def _may_get_data(mount: Mount) -> bool:
@@ -143,7 +156,7 @@ def _text(value: object) -> str:
 
 
 def changes(record: Record, now: Summary) -> Iterator[Change]:
-    """Yields what has changed since the services started in the new swarm."""
+    """Yields what has changed since the services were copied to the new swarm."""
     before = record.baseline
     with_data = {f"service {service.name}" for service in record.inventory.services if has_data(service)}
     with_data |= {name for found in (before, now) for name, aspects in found.items() if aspects.get(_WRITES)}
@@ -157,6 +170,16 @@ def changes(record: Record, now: Summary) -> Iterator[Change]:
         ]:
             is_risky = name in with_data and any(aspect in _RISKY for aspect in aspects)
             yield Change(f"{name} gets its former {', '.join(aspects)} back", is_risky)
+
+
+def unlisted_changes(record: Record, swarm: NewSwarm) -> Iterator[Change]:
+    """Yields a change for each updated service if the record has no baseline, which tells what has changed.
+    Release 0.9 has recorded the baseline only after all services had started.
+    """
+    updated = {service["ID"] for service in swarm.services if service.get("PreviousSpec")}
+    for service in record.inventory.services:
+        if not record.baseline and service.id in updated:
+            yield Change(f"service {service.name} gets its former settings back", has_data(service))
 
 
 def returning_services(
@@ -218,20 +241,62 @@ def _located(service: MovedService, replica: Replica, volumes: Sequence[Volume])
     return replace(replica, node_id=node_id, anonymous={**anonymous, **replica.anonymous})
 
 
+def foreseen_obstacles(inventory: Inventory, hosts: Mapping[str, HostContents]) -> Iterator[str]:
+    """Plans the undo of a takeover that has not begun, and yields what would keep that undo from completing."""
+    for host in hosts.values():
+        yield from (f"an undo would fail, as {text}" for text in engine_obstacles(host))
+    services = {service.id: service for service in inventory.services}
+    placings = ((key, node_id) for node_id, counts in rounds_for(inventory.services) for key in counts)
+    for service_id, node_id in dict.fromkeys(placings):
+        service = services[service_id]
+        if node_id not in allowed_nodes(service, inventory.members):
+            yield (
+                f"an undo would fail, as the constraints of {service.name} keep a replica away from its data on "
+                f"{inventory.hostname(node_id)}: allow that host, or scale the service down"
+            )
+
+
+def engine_obstacles(host: HostContents) -> Iterator[str]:
+    """Yields the settings with which a host's engine would not start in swarm mode. ``host.info`` is empty if the
+    engine does not run.
+    """
+    settings, config = host.facts.engine_settings, "/etc/docker/daemon.json"
+    if error := host.facts.settings_error:
+        yield f"the engine of host {host.hostname} does not start with its {config} ({error}): correct that file"
+    if settings.get("live-restore") or host.info.get("LiveRestoreEnabled"):
+        yield (
+            f"host {host.hostname} has live-restore, with which Docker Swarm does not start: turn it off in "
+            f"{config}, and run 'systemctl reload docker'"
+        )
+    driver = str((host.info.get("FirewallBackend") or {}).get("Driver") or "")
+    has_nftables = settings.get("firewall-backend") == "nftables" or driver.startswith("nftables")
+    if has_nftables and settings.get("iptables") is not False:
+        yield (
+            f"host {host.hostname} has the firewall backend nftables, with which Docker Swarm does not start: set "
+            f'"firewall-backend": "iptables" in {config}, and run \'systemctl restart docker\''
+        )
+
+
 def host_obstacles(record: Record, hosts: Mapping[str, HostContents], now: datetime) -> Iterator[str]:
     """Yields what keeps the hosts from restarting their engines with Docker Swarm's state."""
     if not record.has_reached(Step.LEAVE):
         return
     if now >= record.inventory.expires_at:
         yield f"Docker Swarm's certificates have expired: {record.inventory.undo_until} was the last day"
-    for host in hosts.values():
+    for member in record.inventory.members:
+        host = hosts[member.id]
         if not host.facts.has_saved_state:
             yield f"host {host.hostname} no longer has its copy of Docker Swarm's state"
-        if host.facts.has_live_restore or host.info.get("LiveRestoreEnabled"):
+        yield from engine_obstacles(host)
+        if not host.facts.can_restart_engine:
+            yield f"host {host.hostname} no longer has docker.service, with which its engine is restarted"
+        if (data_root := host.info["DockerRootDir"]) != member.data_root:
             yield (
-                f"host {host.hostname} has live-restore, with which Docker Swarm does not start: turn it off in "
-                "/etc/docker/daemon.json, and run 'systemctl reload docker'"
+                f"host {host.hostname} has its engine's data in {data_root}, but Docker Swarm had it in "
+                f"{member.data_root}: move the data back"
             )
+        if member.addr not in host.facts.mtus:
+            yield f"host {host.hostname} no longer has {member.addr}, which Docker Swarm needs: add that address"
         for name in host.removed_on_restart:
             yield (
                 f"container {name} on {host.hostname} was started with --rm, and would be lost when the engine "

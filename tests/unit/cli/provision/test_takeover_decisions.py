@@ -1,5 +1,6 @@
 """What a takeover finds in its way, and what its undo decides."""
 
+import base64
 import json
 import subprocess
 import sys
@@ -13,7 +14,8 @@ from msgspec.structs import replace
 from support.takeover_model import HOSTS, Site, node, service
 
 from pyswarm.cli.provision.takeover import plan, way_back
-from pyswarm.cli.provision.takeover.inventory import HostFacts, Survey, make_inventory
+from pyswarm.cli.provision.takeover.inventory import HostContents, HostFacts, Survey, make_inventory
+from pyswarm.cli.provision.takeover.machine import parse_facts
 from pyswarm.cli.provision.takeover.obstacles import obstacles
 from pyswarm.cli.provision.takeover.record import Record, Step
 from pyswarm.cli.provision.takeover.survey import find_logins, survey_docker_swarm
@@ -204,6 +206,40 @@ def test_an_undo_needs_valid_certificates_and_the_saved_state() -> None:
     found = "\n".join(way_back.host_obstacles(record, surveyed().by_node, record.inventory.expires_at))
     assert "certificates have expired" in found
     assert "host h1 no longer has its copy" in found
+
+
+@pytest.mark.parametrize(
+    ("settings", "info", "expected"),
+    [
+        ("", {"FirewallBackend": None}, ""),
+        ('{"live-restore": false}', {"FirewallBackend": {"Driver": "iptables+firewalld"}}, ""),
+        ('{"firewall-backend": "nftables", "iptables": false}', {}, ""),
+        ('{"firewall-backend": "nftables"}', {}, "has the firewall backend nftables"),
+        ("{}", {"FirewallBackend": {"Driver": "nftables+firewalld"}}, "has the firewall backend nftables"),
+        ('{"live-restore":\n true}', {}, "has live-restore"),
+        ("{}", {"LiveRestoreEnabled": True}, "has live-restore"),
+        ('{"debug": true,}', {}, "it is no valid JSON"),
+    ],
+)
+def test_an_engine_must_be_able_to_start_in_swarm_mode(settings: str, info: dict[str, Any], expected: str) -> None:
+    facts = parse_facts([f"settings={base64.b64encode(settings.encode()).decode()}"])
+    found = "".join(way_back.engine_obstacles(HostContents("h1", info, facts)))
+    assert expected in found if expected else not found
+
+
+def test_an_undo_needs_the_former_address_and_data_directory() -> None:
+    survey = with_hosts(surveyed(), "h2", facts=HostFacts(mtus={"192.0.2.99": 1500}))
+    survey.by_node["h3"].info["DockerRootDir"] = "/srv/docker"  # type: ignore[index]
+    found = "\n".join(way_back.host_obstacles(taken_over(), survey.by_node, NOW))
+    assert "host h2 no longer has 192.0.2.2" in found
+    assert "host h3 has its engine's data in /srv/docker" in found
+
+
+def test_a_takeover_is_refused_if_its_undo_could_not_lead_a_replica_to_its_data() -> None:
+    shards = service("shards", "s{{.Task.Slot}}", 3)
+    shards["Spec"]["TaskTemplate"]["Placement"] = {"Constraints": ["node.id!=h2"]}
+    (text,) = way_back.foreseen_obstacles(make_inventory(surveyed(services=[shards]), encrypted=True), {})
+    assert "keep a replica away from its data on h2" in text
 
 
 def test_only_a_risky_change_of_a_service_with_data_needs_force() -> None:

@@ -6,6 +6,7 @@ The model fails as soon as a replica starts without its data, or runs in both sw
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
@@ -128,6 +129,44 @@ def test_a_record_that_an_undo_could_not_read_is_refused_before_anything_changes
     site.docker.about["SubnetSize"] = "24 bits"
     with pytest.raises(CliError, match=r"an undo could not read .*SubnetSize"):
         taking_over.check(site.machines, None, encrypted=True)
+
+
+def check_of_undo(site: Site) -> going_back.Check:
+    return going_back.GoingBack(Journal(site.machines, record_of(site)), "").check()
+
+
+def update_image(site: Site, name: str) -> None:
+    service = site.pyswarm.services[name]
+    service["PreviousSpec"] = deepcopy(service["Spec"])
+    service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = f"{name}:2"
+
+
+def test_an_undo_lists_an_update_that_was_made_when_only_some_services_had_started() -> None:
+    site = next(site for site in interrupted(take_over) if site.pyswarm.running())
+    assert not check_of_undo(site).changes
+    update_image(site, "db")
+    assert check_of_undo(site).changes == [("service db gets its former image back", True)]
+    take_over(site.machines)
+    assert check_of_undo(site).changes == [("service db gets its former image back", True)]
+
+
+def test_an_undo_lists_an_update_although_release_0_9_has_taken_no_baseline() -> None:
+    site = left_by_0_9_in(Step.START)
+    update_image(site, "db")
+    assert check_of_undo(site).changes == [("service db gets its former settings back", True)]
+    take_over(site.machines)
+    update_image(site, "shards")
+    assert check_of_undo(site).changes == [("service shards gets its former image back", True)]
+
+
+def test_no_takeover_and_no_undo_goes_on_with_engines_that_would_not_start_in_swarm_mode() -> None:
+    fresh, moved, half_undone = Site(), Site(), stopped_in(Step.RESTORE)
+    take_over(moved.machines)
+    for site in (fresh, moved, half_undone):
+        site.engine_settings["firewall-backend"] = "nftables"
+    checks = (taking_over.check(fresh.machines, None, encrypted=True), *map(check_of_undo, (moved, half_undone)))
+    for found in checks:
+        assert "host h1 has the firewall backend nftables" in found.obstacles[0]
 
 
 def test_docker_swarm_serves_until_its_tasks_are_stopped() -> None:
