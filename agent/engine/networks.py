@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from aiodocker.containers import DockerContainer
 from aiodocker.networks import DockerNetwork
 
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
@@ -91,18 +92,22 @@ class LocalNetworks:
         """Returns the names of the standalone containers on a network, running or not. The engine itself refuses
         to remove a network only while running containers are on it.
         """
+        return sorted(info.name for info in map(info_of_listed, await self._connected(name)) if not info.task_id)
+
+    async def _connected(self, name: str) -> list[DockerContainer]:
+        """Returns the containers on a network, running or not."""
         async with self._client.call("container_list"):
             found = await self._client.docker.containers.list(all=True, filters=json.dumps({"network": [name]}))
         # The filter also takes the name for the beginning of another network's ID.
-        connected = [container for container in found if name in (container["NetworkSettings"]["Networks"] or ())]
-        return sorted(info.name for info in map(info_of_listed, connected) if not info.task_id)
+        return [container for container in found if name in (container["NetworkSettings"]["Networks"] or ())]
 
     async def ensure_egress(self) -> None:
         """Makes sure that the egress network exists. A missing network is created with traffic between its
-        containers disabled; an existing network of that name is used as it is.
+        containers disabled. An existing network of that name keeps its settings, except for its bridge's name.
         """
         async with self._lock:
-            if all(shown["Name"] != EGRESS for shown in await self._list()):
+            shown = next((network for network in await self._list() if network["Name"] == EGRESS), None)
+            if shown is None:
                 options = {_BRIDGE_OPTION: EGRESS_DEVICE, "com.docker.network.bridge.enable_icc": "false"}
                 await self._create(
                     {
@@ -114,6 +119,21 @@ class LocalNetworks:
                         "CheckDuplicate": True,
                     }
                 )
+            elif (shown.get("Options") or {}).get(_BRIDGE_OPTION) not in (EGRESS_DEVICE, EGRESS):
+                await self._rename_egress_bridge(shown)
+
+    async def _rename_egress_bridge(self, shown: Mapping[str, Any]) -> None:
+        """Creates the egress network again with a bridge whose name the overlay's rules know, as the engine cannot
+        rename a bridge. Does nothing while a container is connected to the network, running or not.
+        """
+        if await self._connected(EGRESS):
+            return
+        with suppress(NetworkBusy):  # Docker Swarm's ingress sandbox is on it, or a container since the check.
+            await self._delete(shown["Id"])
+            kept = {key: shown[key] for key in ("Name", "Driver", "IPAM", "EnableIPv6", "Labels")}
+            options = {**(shown.get("Options") or {}), _BRIDGE_OPTION: EGRESS}
+            await self._create({**kept, "Options": options, "CheckDuplicate": True})
+            log.info("renamed the bridge of the egress network", bridge=EGRESS)
 
     async def connect(self, name: str, container_id: str, settings: Mapping[str, Any]) -> None:
         """Connects a container that does not run to the network ``name``."""

@@ -50,7 +50,7 @@ def read_bridges(route: RouteSocket) -> dict[int, Bridge]:
     found = {}
     for index, _, attrs in route.links("bridge"):
         name = rtnetlink.text(attrs[rtnetlink.IFLA_IFNAME])
-        if plan.is_guarded(name) or name in plan.SHARED_BRIDGES:
+        if plan.is_guarded(name) or name == plan.DEFAULT_BRIDGE:
             own = [ip_interface(f"{addr}/{length}") for at, addr, length in held if at == index]
             found[index] = Bridge(
                 name,

@@ -22,7 +22,7 @@ from typing import Final
 import msgspec
 
 from pyswarm.overlay.types.names import EGRESS_BRIDGES
-from pyswarm.overlay.types.network import EGRESS_DEVICE, is_overlay_bridge
+from pyswarm.overlay.types.network import is_overlay_bridge
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 FAMILY: Final = "bridge"
@@ -30,8 +30,6 @@ TABLE: Final = "pyswarm_antispoof"
 #: Docker's default bridge. Tasks without a network of the cluster run there, beside the containers of the host's
 #: owner.
 DEFAULT_BRIDGE: Final = "docker0"
-#: The bridges that tasks may share with the containers of the host's owner.
-SHARED_BRIDGES: Final = frozenset({DEFAULT_BRIDGE, *EGRESS_BRIDGES} - {EGRESS_DEVICE})
 #: The name and timeout of the lease: a set with one element, which every frame matches until it expires.
 LEASE, LEASE_S = "lease", 15
 #: The ports of the cluster's bridges, and the ports on any bridge whose sources are checked.
@@ -169,9 +167,9 @@ class Mode(Enum):
 
 def is_guarded(bridge: str) -> bool:
     """Returns whether the bridge with this name belongs to the cluster, so that anti-spoofing covers all its
-    ports. These are the bridges of overlay networks, and the egress bridge ``pswgw``.
+    ports. These are the bridges of overlay networks, and the egress bridge by either of its names.
     """
-    return is_overlay_bridge(bridge) or bridge == EGRESS_DEVICE
+    return is_overlay_bridge(bridge) or bridge in EGRESS_BRIDGES
 
 
 def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[str, BridgePort]) -> bool:
@@ -234,11 +232,7 @@ def elements(bridges: Iterable[Bridge], ports: Mapping[BridgePort, Mode]) -> Ele
     No address on the default bridge ``docker0`` is reserved, as containers that the host's owner runs there may
     talk to tasks.
     """
-    ours = {
-        port
-        for port, mode in ports.items()
-        if is_guarded(port.bridge) or (port.bridge in EGRESS_BRIDGES and mode is not Mode.UNCLAIMED)
-    }
+    ours = {port for port in ports if is_guarded(port.bridge)}
     checked = [port for port, mode in ports.items() if mode in (Mode.CHECKED, Mode.PROVISIONAL)]
     owners: list[Bridge | BridgePort] = [bridge for bridge in bridges if is_guarded(bridge.name)]
     owners += [port for port in checked if port in ours]

@@ -35,7 +35,7 @@ from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.loops.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, MISSING
 from pyswarm.overlay.types.flows import engine_search
-from pyswarm.overlay.types.network import EGRESS_DEVICE
+from pyswarm.overlay.types.names import EGRESS_BRIDGES
 
 log = get_logger("overlay")
 T = TypeVar("T")
@@ -55,7 +55,7 @@ _FAILURES = 3
 #: After this time, the restored rules are compared with the running containers.
 REVIEW_S = 5.0
 #: If the host has one of these bridges, the engine has made rules for it.
-_BRIDGES = frozenset({"docker0", EGRESS_DEVICE})
+_BRIDGES = frozenset({"docker0", *EGRESS_BRIDGES})
 _REMEDY = "restart the engine ('systemctl restart docker'), which recreates them"
 
 

@@ -112,14 +112,15 @@ def _openings() -> Iterator[Opening]:
         f'oifname "psw*" ip saddr {names.ALL_ADDRS} meta skuid {PROXY_UID}',
         "mesh",
     )
-    yield Opening(
-        "output",
-        "the HTTPS proxy's connections to tasks",
-        {**_NEW, "oif": (EGRESS_DEVICE,), "protocol": ("tcp",), "uid": (PROXY_UID,)},
-        f"-o {EGRESS_DEVICE} -m owner --uid-owner {PROXY_UID}",
-        f'oifname "{EGRESS_DEVICE}" meta skuid {PROXY_UID}',
-        "proxy",
-    )
+    for bridge in names.EGRESS_BRIDGES:
+        yield Opening(
+            "output",
+            "the HTTPS proxy's connections to tasks",
+            {**_NEW, "oif": (bridge,), "protocol": ("tcp",), "uid": (PROXY_UID,)},
+            f"-o {bridge} -m owner --uid-owner {PROXY_UID}",
+            f'oifname "{bridge}" meta skuid {PROXY_UID}',
+            "proxy" if bridge == EGRESS_DEVICE else f"proxy {bridge}",
+        )
 
 
 def _replication_opening(hook: Hook, direction: Literal["i", "o"]) -> Opening:
@@ -237,8 +238,9 @@ def _is_blocked(chain: BaseChain, opening: Opening) -> bool:
     """
     devices = opening.packet.get("iif", ())
     packets: list[Packet] = [{**opening.packet, "iif": (device,)} for device in devices]
-    # Few hosts have the bridge of Docker's own swarm, and it may serve something else.
-    return "docker_gwbridge" not in devices and any(drops(chain, packet) for packet in packets or [opening.packet])
+    # Most hosts lack the bridge of Docker's own swarm, so their firewalls need not know it.
+    is_optional = "docker_gwbridge" in (*devices, *opening.packet.get("oif", ()))
+    return not is_optional and any(drops(chain, packet) for packet in packets or [opening.packet])
 
 
 def forward_blocks(

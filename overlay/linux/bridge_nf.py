@@ -15,7 +15,8 @@ from pathlib import Path
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.linkchanges import LinkChanges
-from pyswarm.overlay.types.network import EGRESS_DEVICE, NF_TABLES, BridgeLink, is_overlay_bridge
+from pyswarm.overlay.types.names import EGRESS_BRIDGES
+from pyswarm.overlay.types.network import NF_TABLES, BridgeLink, is_overlay_bridge
 
 # Under /proc/sys/net each process sees its own network namespace's settings.
 _SETTINGS = {table: Path(f"/proc/sys/net/bridge/bridge-nf-call-{table}") for table in NF_TABLES}
@@ -41,7 +42,7 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
     moved = {table for table in _engine_bridge_flags(others) if values[table]}
     changed = False
     for bridge in others:
-        always = {_GUARDED} if bridge.name == EGRESS_DEVICE and values[_GUARDED] else set()
+        always = {_GUARDED} if bridge.name in EGRESS_BRIDGES and values[_GUARDED] else set()
         if lacking := (host_wide | moved | always) - bridge.nf_call:
             changes.set_bridge_nf(bridge, lacking, True)
             changed = True

@@ -15,7 +15,7 @@ from typing import Final
 
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types import names
-from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
+from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 #: What a host itself accepts through the mesh: replies to its own connections to published ports, and the packets
@@ -44,7 +44,9 @@ _FORGED_QUERIES: Final = (
 )
 #: Containers of different networks share the egress bridge. Connections to them through it are accepted only for
 #: ports that the cluster or the engine publishes.
-THROUGH_EGRESS_BRIDGE: Final = f'ct state new oifname "{EGRESS_DEVICE}" ct status & dnat == 0 drop'
+THROUGH_EGRESS_BRIDGE: Final = (
+    f"ct state new oifname {names.matching(names.EGRESS_BRIDGES)} ct status & dnat == 0 drop"
+)
 #: Drops packets from an egress bridge that pose as traffic of routed networks. A routed network accepts packets
 #: from the wire by their addresses. A container of another network could forge these addresses, and its host's
 #: default route may lead to a host of the routed network.

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.flows import HALF_CLOSED_TIMEOUT_S
 from pyswarm.overlay.types.mesh import Publication
-from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR
+from pyswarm.overlay.types.network import RESOLVER_ADDR
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 from pyswarm.overlay.types.proxy import PROXY_UID
 
@@ -217,7 +217,7 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
     clear, encrypted = f'"{names.DEVICE}"', f'"{names.ENCRYPTED_DEVICE}"'
     checked = f"meta mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0"
     checked += f" meta mark set meta mark & {_KEEP:#x} | {names.CHECKED_MARK:#x}"
-    from_task = f'iifname "{EGRESS_DEVICE}" ip saddr @encrypted'
+    from_task = f"iifname {names.matching(names.EGRESS_BRIDGES)} ip saddr @encrypted"
     return {
         "raw": ((f"iifname {clear} ip daddr @encrypted drop", f"iifname {clear} ip saddr @encrypted drop"), ()),
         "marks_in": (

@@ -29,7 +29,7 @@ REPLICATION_DEVICE: Final = "pswrepl"
 REPLICATION_TABLE: Final = "pyswarm_replication"
 ALIAS: Final = "pyswarm:mesh"
 #: The bridges through which containers leave the host: ours, and the one that Docker's own swarm may have left
-#: behind, which its owner may use for something else.
+#: behind, which then takes the place of ours. Both get the same guards.
 EGRESS_BRIDGES: Final = (EGRESS_DEVICE, "docker_gwbridge")
 #: The setting that lets the host forward packets, also called net.ipv4.ip_forward: (device, name).
 FORWARDING: Final = ("all", "forwarding")

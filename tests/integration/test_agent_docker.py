@@ -222,6 +222,23 @@ async def test_a_network_of_docker_compose_is_replaced_only_for_its_project_and_
     assert await engine.network_ids() == [network.network_id]
 
 
+async def test_an_egress_network_of_the_admin_gets_a_bridge_that_the_rules_know(
+    engine: DockerEngine, dockerd: Dockerd
+) -> None:
+    mtu = "com.docker.network.driver.mtu"
+    dockerd.docker("network", "create", "--subnet=10.78.0.0/24", f"--opt={mtu}=1400", EGRESS)
+    try:
+        dockerd.docker("run", "--name=stopped", f"--network={EGRESS}", "busybox", "true")
+        await engine.ensure_egress()
+        dockerd.docker("start", "--attach", "stopped")  # fails if its network was replaced
+        dockerd.docker("rm", "stopped")
+        await engine.ensure_egress()
+        assert "10.78.0.1/24" in dockerd.sh("ip", "addr", "show", EGRESS)
+        assert inspect(dockerd, "network", EGRESS)["Options"][mtu] == "1400"
+    finally:
+        dockerd.docker("network", "rm", EGRESS)
+
+
 async def test_the_egress_network_stays_for_a_users_stopped_container(
     engine: DockerEngine, dockerd: Dockerd
 ) -> None:

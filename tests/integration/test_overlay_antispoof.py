@@ -244,14 +244,6 @@ def test_a_vlan_joins_no_routers_on_the_egress_bridge(host: Host) -> None:
     assert arriving(first, frames, (second.space, "eth0")) == {"ARP"}
 
 
-def test_the_owners_containers_on_the_bridge_of_dockers_swarm_keep_ipv6_among_themselves(host: Host) -> None:
-    first, second = (with_ipv6(host.container(SWARMS_BRIDGE, number)) for number in (11, 12))
-    task = host.task(SWARMS_BRIDGE, 13)
-    assert reaches_over_ipv6(first, second)
-    assert not arriving(first, {"in": frame(EVERYBODY, first.mac, _IPV6, _EMPTY_IPV6)}, (task.space, "eth0"))
-    assert not arriving(task, {"out": frame(EVERYBODY, task.mac, _IPV6, _EMPTY_IPV6)}, (first.space, "eth0"))
-
-
 def test_a_task_reaches_a_port_that_the_engine_publishes_over_ipv6_on_its_own_bridge(host: Host) -> None:
     """The admin may have created ``docker_gwbridge`` with IPv6."""
     client, server = (with_ipv6(host.task(SWARMS_BRIDGE, number), "fd00") for number in (11, 12))
@@ -290,11 +282,12 @@ def test_the_owners_containers_on_the_default_bridge_are_left_alone(host: Host) 
     assert accepted(host, "docker0", other, neighbour) >= OWN | ROUTED | {"ARP for the neighbour"}
 
 
-def test_the_owners_containers_on_the_bridge_of_dockers_swarm_are_left_alone(host: Host) -> None:
-    neighbour = host.task(SWARMS_BRIDGE, 12)
-    other = host.container(SWARMS_BRIDGE, 11)
-    host.space.tell("check")
-    assert accepted(host, SWARMS_BRIDGE, other, neighbour) >= ROUTED | {"own packet", "own ARP"}
+@pytest.mark.parametrize("bridge", ["pswgw", SWARMS_BRIDGE])
+def test_a_standalone_container_on_an_egress_bridge_forges_no_address(host: Host, bridge: str) -> None:
+    neighbour = host.task(bridge, 12)
+    other = host.container(bridge, 11)
+    host.wait_listed(other, "checked")
+    assert accepted(host, bridge, other, neighbour).isdisjoint(ROUTED)
 
 
 @pytest.mark.long

@@ -50,7 +50,7 @@ def test_networks_are_kept_apart() -> None:
     assert 'oifname "pswb*"' in into, "a container that claims to be of another network"
     assert "iifname . oifname != @within" in out
     assert set(table.sets["within"].elements) == {'"pswb4096" . "pswb4096"', '"pswb4097" . "pswb4097"'}
-    assert onto == 'ct state new oifname "pswgw" ct status & dnat == 0 drop'
+    assert onto == 'ct state new oifname { "pswgw", "docker_gwbridge" } ct status & dnat == 0 drop'
 
 
 def test_from_internal_networks_the_host_answers_names_only() -> None:
