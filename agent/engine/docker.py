@@ -33,7 +33,6 @@ from pyswarm.agent.engine.api import (
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal, Observe
 from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.engine.container_info import info_of, info_of_listed, without_pause
-from pyswarm.agent.engine.description import description
 from pyswarm.agent.engine.discarded import can_be_discarded, discarded
 from pyswarm.agent.engine.disk_usage import upper_dir_bytes
 from pyswarm.agent.engine.drills import EngineDrills
@@ -69,6 +68,7 @@ from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.docker.swarm_mode import SWARM_MODE_ADVICE
+from pyswarm.common.nodes.engine_description import description
 from pyswarm.common.nodes.engine_support import MEMORY_OPTIONS, unsupported_message, with_lacking
 from pyswarm.common.system.data_dirs import engine_dirs
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo

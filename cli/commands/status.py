@@ -200,12 +200,16 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
     if found.get("RecoveryKeyUnseen"):
         lines += _wrapped("NOTICE", "The daily backups are in clear text until you save the recovery key")
         lines += _command_lines(command_line("pyswarm backup key"), rights)
-    if day := found.get("UndoUntil"):
-        undo = in_quotes(command_line("pyswarm swarm move-in undo"))
+    if found.get("UndoUntil") or found.get("UndoObstacle"):
+        if day := found.get("UndoUntil"):
+            undo = in_quotes(command_line("pyswarm swarm move-in undo"))
+            way_back = f"Until {day}, {undo} returns to Docker Swarm"
+        else:
+            way_back = f"The swarm cannot return to Docker Swarm now: {found['UndoObstacle']}"
         lines += _wrapped(
             "NOTICE",
-            f"Until {day}, {undo} returns to Docker Swarm. Once you know that you stay, delete the hosts' copies "
-            "of its state, which have its secrets",
+            f"{way_back}. Once you know that you stay, delete the hosts' copies of Docker Swarm's state, which "
+            "have its secrets",
         )
         lines += _command_lines(command_line("pyswarm swarm move-in finish"), rights)
     if found.get("CanRebalance") and not found["Problems"]:

@@ -22,3 +22,8 @@ def engine_settings(info: Mapping[str, Any]) -> dict[str, list[str]]:
     if "LiveRestoreEnabled" in info:
         found["Live Restore Enabled"] = [str(info["LiveRestoreEnabled"]).lower()]
     return {title: values for title, values in found.items() if values}
+
+
+def has_nftables(info: Mapping[str, Any]) -> bool:
+    """Returns whether a Docker Engine's ``/info`` shows the firewall backend nftables."""
+    return str((info.get("FirewallBackend") or {}).get("Driver")).startswith("nftables")

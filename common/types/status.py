@@ -179,8 +179,10 @@ class SwarmStatus(Object, frozen=True):
     #: The names of the ready nodes whose hosts ask for a reboot, and are not being rebooted already.
     reboot_required: tuple[str, ...] = ()
     operations: tuple[RunningOperation, ...] = ()
-    #: The last day on which the takeover of a Docker Swarm can be undone; empty if there is no way back.
+    #: The last day on which the takeover of a Docker Swarm can be undone; empty unless that would work now.
     undo_until: str = ""
+    #: Why a takeover that is not finished cannot be undone now.
+    undo_obstacle: str = ""
     #: The subjects of the problems that are about one service or volume, by the problem's ID.
     subjects: dict[str, ProblemSubject] = {}
     newer_images: tuple[ImageNotice, ...] = ()

@@ -27,7 +27,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.labels import UNDO_UNTIL_LABEL
 from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
 from pyswarm.common.types import (
     EPOCH,
@@ -85,6 +84,7 @@ from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
 from pyswarm.manager.monitoring.status.subjects import subjects_of
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
+from pyswarm.manager.monitoring.status.takeover import undo_offer
 from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problems
 from pyswarm.manager.monitoring.status.unprotected import unprotected
 from pyswarm.manager.monitoring.status.unrestorable import unrestorable_problems
@@ -198,6 +198,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         (_with_affected_and_since(problem, affected.get(problem.id, ()), facts) for problem in found), key=_rank
     )
     listed = tuple(problems[:MAX_PROBLEMS])
+    undo = undo_offer(view, facts.now, has_leader=facts.no_leader is None)
     return SwarmStatus(
         healthy=all(problem.severity is not Severity.ERROR for problem in problems),
         stale=facts.no_leader is not None,
@@ -207,7 +208,8 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         omitted=len(problems) - len(listed),
         subjects={problem.id: subjects[problem.id] for problem in listed if problem.id in subjects},
         reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
-        undo_until=view.cluster.spec.labels.get(UNDO_UNTIL_LABEL, "") if view.cluster is not None else "",
+        undo_until=undo.until,
+        undo_obstacle=undo.obstacle,
         unprotected=hints.unprotected,
         open_ports=hints.open_ports,
         clear_traffic=hints.clear_traffic,

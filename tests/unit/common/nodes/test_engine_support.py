@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.agent.engine.description import description
 from pyswarm.agent.engine.hostconfig import with_cpus_at_most
 from pyswarm.agent.engine.support import cpuset_cpus, lacking_options
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.nodes.engine_description import description
 from pyswarm.common.nodes.engine_support import needs_of, refusal, with_cpuset, with_lacking
 from pyswarm.common.types import ContainerSpec, NodeDescription, ResourceRequirements, TaskSpec
 from pyswarm.common.types.container import (
