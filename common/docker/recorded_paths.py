@@ -4,7 +4,8 @@ compare such paths. Pure.
 
 import json
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -92,3 +93,19 @@ def bound_path(options: Mapping[str, str]) -> str:
     """
     device = options.get("device", "")
     return normalized(device) if device.startswith("/") and "bind" in options.get("o", "").split(",") else ""
+
+
+@lru_cache(maxsize=1024)
+def shares_in(label: str) -> tuple[tuple[str, str], ...]:
+    """Returns the host paths that are on a network file system, each with the source of that file system, such as
+    ``nas:/export``. ``label`` is the value of a service's ``PATHS_LABEL``, in which ``compose up`` lists the host
+    paths that the service uses.
+    """
+    return tuple((path, use.share) for path, use in sorted(decode_paths(label).items()) if use.share)
+
+
+def innermost(records: Iterable[str], path: str) -> str:
+    """Returns the one among the paths ``records`` that is ``path`` itself or the closest directory above it. Empty
+    if none of them contains ``path``.
+    """
+    return max((record for record in records if path and is_within(path, record)), key=len, default="")

@@ -8,6 +8,9 @@ from typing import Any
 
 import msgspec
 
+#: The shortest prefix that counts as a specific destination. A wider route is a part of a default route, such as
+#: the two halves that VPNs add beside the real default route.
+_WIDEST_PREFIX = 8
 #: RFC 1918.
 PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
 #: The private networks, and also carrier-grade NAT, which Tailscale uses, and IPv6's unique local addresses. The
@@ -105,3 +108,12 @@ def _has_address(info: Any) -> bool:
                 ip_address(addr)
                 return True
     return False
+
+
+def is_catch_all(destination: IPv4Network, has_gateway: bool) -> bool:
+    """Returns whether a route is a default route, a part of one, or a route to a gateway for a whole private
+    range. Such a route keeps no network from using its addresses.
+    """
+    if destination.prefixlen < _WIDEST_PREFIX:
+        return True
+    return has_gateway and any(private.subnet_of(destination) for private in PRIVATE_NETWORKS)

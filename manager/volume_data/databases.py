@@ -13,6 +13,7 @@ from functools import partial
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.databases import keeps_database
 from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -25,7 +26,6 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import release_volume, volume_id
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.dataset import is_gone
-from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.paths import (
     claim_path,

@@ -5,7 +5,7 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
-from pyswarm.common.network.host_addresses import PRIVATE_NETWORKS
+from pyswarm.common.network.host_addresses import is_catch_all
 from pyswarm.common.text import escaped
 from pyswarm.common.types import HostRoute
 from pyswarm.overlay.errors import OverlayError
@@ -13,10 +13,6 @@ from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.routing import PlainRoute, unicast_routes
 from pyswarm.overlay.types.names import DEVICES
 from pyswarm.overlay.types.network import is_overlay_bridge
-
-#: The shortest prefix that counts as a specific destination. A wider route is a part of a default route, such as
-#: the two halves that VPNs add beside the real default route.
-_WIDEST_PREFIX = 8
 
 
 def host_routes() -> tuple[HostRoute, ...]:
@@ -48,15 +44,9 @@ def specific_routes(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> I
     such as default routes, and routes to a gateway for a whole private range. ``names`` has the name of each
     device by its index. Pure.
     """
-    found = {(route.dst, names[route.device]) for route in routes if not _is_catch_all(route)}
+    found = {
+        (route.dst, names[route.device]) for route in routes if not is_catch_all(route.dst, route.has_gateway)
+    }
     for dst, device in sorted(found, key=lambda pair: (pair[0].prefixlen, pair)):
         if not is_overlay_bridge(device) and device not in DEVICES:
             yield HostRoute(str(dst), device)
-
-
-def _is_catch_all(route: PlainRoute) -> bool:
-    """Returns whether a route is a default route, a part of one, or a route to a gateway for a whole private
-    range."""
-    if route.dst.prefixlen < _WIDEST_PREFIX:
-        return True
-    return route.has_gateway and any(private.subnet_of(route.dst) for private in PRIVATE_NETWORKS)

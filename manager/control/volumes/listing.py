@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.recorded_paths import bound_path
+from pyswarm.common.docker.recorded_paths import bound_path, innermost
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN
@@ -40,7 +40,6 @@ from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.index import restore_problem
 from pyswarm.manager.resources.volume_records.marks import with_reported_mark
-from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.paths import paths_on
 from pyswarm.manager.resources.volume_records.presence import is_substitute
 from pyswarm.manager.resources.volume_records.states import with_state

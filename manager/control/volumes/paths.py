@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.object_names import MAX_COMPOSE_SERVICE_NAME_CHARS
-from pyswarm.common.docker.recorded_paths import MAX_PATHS, is_within
+from pyswarm.common.docker.recorded_paths import MAX_PATHS, innermost, is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged, excerpt
@@ -28,7 +28,7 @@ from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Slot, group_of
 from pyswarm.manager.resources.volume_records.links import with_first_target
-from pyswarm.manager.resources.volume_records.mounts import innermost, volume_id
+from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import (
     forget_copy,
     outdated_copies,

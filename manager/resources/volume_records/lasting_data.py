@@ -9,17 +9,11 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.host_paths import may_hold_data
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL, is_within, source_of
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, innermost, is_within, shares_in, source_of
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.services.colocation import follows
 from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec, Task
-from pyswarm.manager.resources.volume_records.mounts import (
-    differs_by_slot,
-    innermost,
-    named_volumes,
-    outlives_task,
-    shares_in,
-)
+from pyswarm.manager.resources.volume_records.mounts import differs_by_slot, named_volumes, outlives_task
 
 
 def lasting_source(mount: Mount) -> str:

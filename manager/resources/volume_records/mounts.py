@@ -18,7 +18,13 @@ from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.image_volumes import added_volumes, is_cache
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
+from pyswarm.common.docker.recorded_paths import (
+    PATHS_LABEL,
+    decode_paths,
+    innermost,
+    shares_in,
+    source_of,
+)
 from pyswarm.common.docker.templates import TemplateValues, has_template
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.ids import ID_LENGTH, base36
@@ -112,22 +118,6 @@ def unrecorded_binds(service: Service) -> list[Mount]:
     # The label does not list a mount whose symbolic link leads out of a recorded path.
     named = decode_paths(label)
     return [m for m in binds if not innermost(known, source_of(m)) or (named and source_of(m) not in named)]
-
-
-@lru_cache(maxsize=1024)
-def shares_in(label: str) -> tuple[tuple[str, str], ...]:
-    """Returns the host paths that are on a network file system, each with the source of that file system, such as
-    ``nas:/export``. ``label`` is the value of a service's ``PATHS_LABEL``, in which ``compose up`` lists the host
-    paths that the service uses.
-    """
-    return tuple((path, use.share) for path, use in sorted(decode_paths(label).items()) if use.share)
-
-
-def innermost(records: Iterable[str], path: str) -> str:
-    """Returns the one among the paths ``records`` that is ``path`` itself or the closest directory above it. Empty
-    if none of them contains ``path``.
-    """
-    return max((record for record in records if path and is_within(path, record)), key=len, default="")
 
 
 def holds_data(mount: Mount) -> bool:

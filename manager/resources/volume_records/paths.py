@@ -25,6 +25,7 @@ from pyswarm.common.docker.recorded_paths import (
     PathUse,
     bound_path,
     decode_paths,
+    innermost,
     is_within,
     source_of,
 )
@@ -42,7 +43,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
-from pyswarm.manager.resources.volume_records.mounts import claim_of, innermost, unrecorded_binds, volume_id
+from pyswarm.manager.resources.volume_records.mounts import claim_of, unrecorded_binds, volume_id
 from pyswarm.manager.resources.volume_records.ownership import with_stacks
 from pyswarm.manager.resources.volume_records.presence import as_inspected, with_inner_disks
 from pyswarm.manager.resources.volume_records.removed import remember_removed

@@ -19,14 +19,13 @@ from msgspec.structs import replace
 from pyswarm.common.docker.databases import shared_database
 from pyswarm.common.docker.image_volumes import is_cache
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, source_of
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, innermost, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import Mount, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
 from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases
-from pyswarm.manager.resources.volume_records.mounts import innermost
 
 
 def outlasts_silence(task: Task, service: Service | None) -> bool:

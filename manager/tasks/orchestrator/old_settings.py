@@ -17,7 +17,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL, source_of
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, innermost, source_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.published_ports import allowed_by, kept_by_automatic_rollback
 from pyswarm.common.types import (
@@ -44,7 +44,7 @@ from pyswarm.manager.consensus.state.taskhistory import (
     with_history_event,
 )
 from pyswarm.manager.resources.volume_records.lasting_data import written_data
-from pyswarm.manager.resources.volume_records.mounts import claim_of, innermost, named_volumes
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
 from pyswarm.manager.resources.volume_records.paths import recordable
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release

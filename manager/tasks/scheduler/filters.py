@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import reported_format
+from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import EngineNeeds, lacks_memory_cgroup, refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
@@ -13,7 +14,6 @@ from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.network import network_of
 from pyswarm.common.types.node import overlapping_route
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
-from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds

@@ -10,7 +10,7 @@ import msgspec
 
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, shares_in
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
 from pyswarm.common.types import NetworkTransport, Task
@@ -19,7 +19,6 @@ from pyswarm.common.types.network import Network
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.access.policy import permissions_of
-from pyswarm.manager.resources.volume_records.mounts import shares_in
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()

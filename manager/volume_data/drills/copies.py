@@ -15,7 +15,14 @@ from msgspec.structs import replace
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
 from pyswarm.common.docker.labels import DRILL_SKIP_LABEL
-from pyswarm.common.docker.recorded_paths import FILE_LABEL, PATHS_LABEL, decode_paths, is_below, source_of
+from pyswarm.common.docker.recorded_paths import (
+    FILE_LABEL,
+    PATHS_LABEL,
+    decode_paths,
+    innermost,
+    is_below,
+    source_of,
+)
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.services.drill_labels import check_command, is_skipped
 from pyswarm.common.types import Mount, TaskSpec, Volume
@@ -26,7 +33,7 @@ from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.references import file_object
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.mounts import innermost, named_volumes, outlives_task
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, outlives_task
 from pyswarm.manager.volume_data.drills.past import PastService, still_uses
 from pyswarm.manager.volume_data.projects import data
 

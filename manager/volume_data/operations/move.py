@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Node, Task, TaskState, Volume
@@ -27,7 +28,6 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
-from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
