@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 STEPS, DECISIONS = "unit/cli/provision/test_takeover_steps.py", "unit/cli/provision/test_takeover_decisions.py"
+CHECKS, PORTS = "unit/cli/provision/test_takeover_checks.py", "unit/cli/provision/test_takeover_ports.py"
 BROUGHT, JOINING = (
     "component/manager/volume_data/test_brought_data.py",
     "component/manager/cluster/test_joining.py",
@@ -240,5 +241,37 @@ MUTANTS: tuple[Mutant, ...] = (
         'is_lasting and not mount.get("ReadOnly")',
         "False",
         f"{DECISIONS}::test_any_writable_mount_makes_a_change_risky_and_all_settings_are_compared",
+    ),
+    safeguard(
+        "takeover-skips-the-scheduler",
+        "a replica that the scheduler would refuse is an obstacle",
+        "placement_refusals",
+        "if failed is None:",
+        "if True:",
+        CHECKS,
+    ),
+    safeguard(
+        "takeover-without-a-mesh",
+        "a takeover fails if a host has not loaded the mesh",
+        "TakingOver._confirm",
+        "answers.require_mesh(journal)",
+        "pass",
+        CHECKS,
+    ),
+    safeguard(
+        "takeover-with-silent-ports",
+        "a takeover fails if a port no longer answers",
+        "TakingOver._confirm",
+        "journal.record.answering",
+        "()",
+        CHECKS,
+    ),
+    safeguard(
+        "takeover-ignores-docker-user",
+        "a rule whose meaning would change is an obstacle",
+        "_causes",
+        "if steps_before == steps_after:",
+        "if True:",
+        PORTS,
     ),
 )

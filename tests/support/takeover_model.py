@@ -161,6 +161,7 @@ class _Api:
         tasks = [] if "filters" in query else self._site.docker.tasks + self._site.pyswarm.tasks
         answers: dict[str, Any] = {
             "/info": {"Swarm": about, "DockerRootDir": "/var/lib/docker"},
+            "/version": {"ApiVersion": "1.45"},
             "/volumes": {"Volumes": []},
             "/networks": [],
             "/containers/json": [

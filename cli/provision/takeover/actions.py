@@ -12,17 +12,18 @@ from itertools import compress
 from typing import Any
 
 from pyswarm.cli.provision.health import wait_while
-from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, HELPER, count_of, is_task_container
+from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, HELPER, is_task_container
 from pyswarm.cli.provision.takeover.journal import Journal
 from pyswarm.cli.provision.takeover.machine import Api, Machine
+from pyswarm.cli.provision.takeover.readiness import Readiness, is_hopeless
 from pyswarm.cli.provision.takeover.record import Attachment, Member, MovedService
 from pyswarm.cli.provision.takeover.rules import parsed
 from pyswarm.cli.provision.takeover.survey import found
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
-from pyswarm.cli.shared.output import warn
+from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.shared.pacing import rounds
 from pyswarm.common.errors import WrongMembership
-from pyswarm.common.text import abridged, one_line
+from pyswarm.common.text import abridged
 
 POLL_S = 0.05
 #: How long a change is retried, which outlasts an election.
@@ -31,6 +32,9 @@ RETRY_S = 60.0
 UP_TIMEOUT_S = 300.0
 #: For how long the same tasks must run before their services count as up.
 _STEADY_S = 5.0
+#: For how long a wait prints nothing.
+_QUIET_S = 10.0
+_REPAIR = "Repair them, or scale them to 0"
 _HELPERS = json.dumps({"label": [HELPER]})
 
 
@@ -247,36 +251,45 @@ def unlock(journal: Journal, key: str) -> None:
         journal.each(work)
 
 
+class WaitNotes:
+    """Says what a wait is for, once the wait has become long, and again whenever a reason changes."""
+
+    def __init__(self) -> None:
+        self._quiet_until_s = time.monotonic() + _QUIET_S
+        self._shown: dict[str, str] = {}
+
+    def show(self, reasons: Mapping[str, str]) -> None:
+        """Prints the ``reasons`` that are new. Their keys name what is waited for, such as a service."""
+        if time.monotonic() < self._quiet_until_s:
+            return
+        for name, reason in reasons.items():
+            if self._shown.get(name) != reason:
+                self._shown[name] = reason
+                note(f"Waiting for {name}: {reason}")
+
+
 def wait_until_up(api: Api, services: Sequence[MovedService]) -> None:
-    """Waits until as many replicas of each service run as before, or as the service is to have now."""
+    """Waits until as many replicas of each service run as before, or as the service is to have now. Raises
+    CliError as soon as waiting cannot help.
+    """
+    readiness, progress = Readiness(services), WaitNotes()
     steady: frozenset[str] = frozenset()
     since_s = 0.0
 
     def problem() -> str:
         nonlocal steady, since_s
-        present = {service["ID"]: service["Spec"] for service in api.get("/services")}
-        tasks, running, lacking = api.get("/tasks"), set(), []
-        for service in (service for service in services if service.id in present):
-            count = count_of(present[service.id])
-            own = [task for task in tasks if task["ServiceID"] == service.id]
-            up = [task for task in own if _is_up(task, service)]
-            needed = service.running if count is None else min(service.running, count)
-            running |= {task["ID"] for task in up} if needed == service.running == len(service.replicas) else set()
-            if len({task.get("Slot") or task.get("NodeID") for task in up}) < needed:
-                errors = (task["Status"].get("Err") for task in sorted(own, key=lambda t: t["CreatedAt"])[::-1])
-                error = one_line(next(filter(None, errors), ""), 200)
-                lacking.append(f"{service.name} ({error})" if error else service.name)
-        if lacking or running != steady or not since_s:
-            steady, since_s = frozenset(running), time.monotonic()
-        if lacking:
-            return f"these services do not come up: {', '.join(lacking)}"
-        return "" if time.monotonic() >= since_s + _STEADY_S else "the services keep restarting"
+        are_nodes_ready = all(node["Status"]["State"] == "ready" for node in api.get("/nodes"))
+        present, tasks, now_s = api.get("/services"), api.get("/tasks"), time.monotonic()
+        lacks = readiness.lacks(present, tasks, now_s, are_nodes_ready=are_nodes_ready)
+        if lacks or readiness.up_ids != steady or not since_s:
+            steady, since_s = readiness.up_ids, now_s
+        if not lacks:
+            return "" if now_s >= since_s + _STEADY_S else "the services keep restarting"
+        progress.show({lack.name: lack.reason for lack in lacks})
+        reason = "these services do not come up: " + ", ".join(f"{lack.name} ({lack.reason})" for lack in lacks)
+        if is_hopeless(lacks):
+            raise CliError(f"{reason}. {_REPAIR}")
+        return reason
 
     if reason := wait_while(problem, UP_TIMEOUT_S):
-        raise CliError(f"{reason}. Repair them, or scale them to 0")
-
-
-def _is_up(task: Mapping[str, Any], service: MovedService) -> bool:
-    if task["Status"]["State"] == "complete":
-        return parsed(service).task_template.restart_policy.condition != "any"
-    return bool(task["Status"]["State"] == task["DesiredState"] == "running")
+        raise CliError(f"{reason}. {_REPAIR}")

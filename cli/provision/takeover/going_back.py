@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from pyswarm.cli.api.types.objects import NetworkSpec
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision.health import wait_while
-from pyswarm.cli.provision.takeover import actions, way_back
+from pyswarm.cli.provision.takeover import actions, answers, way_back
 from pyswarm.cli.provision.takeover.inventory import (
     HostContents,
     attachments_in,
@@ -299,7 +299,13 @@ class GoingBack:
         docker, services = journal.docker, self._returning.services
         remove_reader(docker)
         if services:
-            actions.wait_until_up(docker, services)
+            try:
+                actions.wait_until_up(docker, services)
+            except CliError:
+                # The senders to the services that run must not wait for a service that fails.
+                self._reconnect_udp_senders()
+                raise
+            self._reconnect_udp_senders()
             if strayed := self._strayed():
                 self._stop_strayed(strayed)
         for service in services:
@@ -308,6 +314,17 @@ class GoingBack:
         if journal.record.has_reached(Step.PAUSE):
             actions.set_availabilities(journal, docker, self._availabilities(keeps_pause=True))
         journal.each(lambda machine, _: actions.remove_helpers(machine))
+        if services and not self._force:
+            try:
+                answers.wait_until_answering(journal, docker, journal.record.answering)
+            except CliError as exc:
+                raise CliError(f"{exc}. If these ports are closed on purpose, add --force") from exc
+
+    def _reconnect_udp_senders(self) -> None:
+        """Makes the hosts forward the next packet of each UDP sender as the first packet of a new sender."""
+        journal = self._journal
+        if ports := way_back.udp_ports(journal.docker.get("/services"), journal.docker.get("/tasks")):
+            journal.each(lambda machine, _: machine.delete_udp_flows(ports))
 
 
 def _obstacles_in_settings(machine: Machine, member: Member) -> list[str]:

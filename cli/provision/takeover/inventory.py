@@ -80,6 +80,7 @@ class HostContents(NamedTuple):
     filled_paths: frozenset[str] = frozenset()
     #: The layers of the images that services name without a digest, and of those that tasks run, by name or ID.
     layers: Mapping[str, tuple[str, ...]] = {}
+    api_version: str = ""
 
     @property
     def node_id(self) -> str:

@@ -12,6 +12,8 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from importlib import resources
+from ipaddress import IPv4Network
 from typing import Any
 from urllib.parse import urlencode
 
@@ -24,13 +26,14 @@ from pyswarm.cli.provision.takeover.inventory import HELPER, HostFacts
 from pyswarm.cli.provision.takeover.record import Record, decode_record
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon
 from pyswarm.common.command_lines import command_line
-from pyswarm.common.network.host_addresses import ip_objects, is_local_interface
+from pyswarm.common.network.host_addresses import ip_objects, is_catch_all, is_local_interface
 
 DIRECTORY = "/var/lib/pyswarm-move-in"
 #: Long enough for an engine to leave its swarm.
 _ENGINE_TIMEOUT_S = 120.0
 #: For how long a host's word that this command owns it is trusted. No other command gets far in that time.
 _OWNER_TRUSTED_S = 3.0
+_UDP_PROGRAM = "udp_flows.py"
 _FACTS = """
 set +e
 exec 2>/dev/null
@@ -61,8 +64,9 @@ rm -rf {directory}/swarm
 mv {directory}/swarm.new {directory}/swarm
 find {directory} -exec sync {{}} +
 """
-#: An engine deletes the rule of a port in the routing mesh only with the port's last backend, and only if all goes
-#: well. A rule that stays would lead the port's connections into a namespace that is gone.
+#: An engine deletes the rules of a port in the routing mesh only with the port's last backend, and only if all
+#: goes well. A rule that stays would lead the port's connections into a namespace that is gone, or accept that
+#: port between any containers.
 _LEAVE = """
 test -s {directory}/swarm/certificates/swarm-node.key || {{ echo "its copy of the state is gone"; exit 1; }}
 for attempt in $(seq 30); do
@@ -71,7 +75,7 @@ for attempt in $(seq 30); do
   [ "$attempt" -lt 30 ] || {{ echo "cannot leave Docker Swarm: $said"; exit 1; }}
   sleep 1
 done
-iptables -w 5 -t nat -F DOCKER-INGRESS >/dev/null 2>&1 || true
+for table in nat filter; do iptables -w 5 -t $table -F DOCKER-INGRESS >/dev/null 2>&1 || true; done
 """
 _ENGINE_LISTENERS = """
 ss -lntupH 2>/dev/null | awk '/"dockerd"/ { n = split($5, part, ":"); print part[n] "/" $1 }'
@@ -239,6 +243,11 @@ class Machine(ABC):
             "systemctl reset-failed docker.service 2>/dev/null || true\nsystemctl start docker.service 9<&-"
         )
 
+    def delete_udp_flows(self, ports: Iterable[int]) -> None:
+        """Deletes the conntrack entries of the UDP flows to these ports of the host."""
+        program = resources.files(__package__).joinpath(_UDP_PROGRAM).read_bytes()
+        self._change(shlex.join(["python3", "-IS", _UDP_PROGRAM, *map(str, ports)]), {_UDP_PROGRAM: program})
+
     def import_helper_image(self) -> None:
         """Gives the engine the image ``HELPER``, which has the program ``/bin/sleep``."""
         self._change(_IMPORT.format(engine=self.engine_url, name=HELPER), {"empty": b""})
@@ -299,6 +308,13 @@ def _parse_settings(data: bytes) -> tuple[Mapping[str, object], str]:
     return (settings, "") if isinstance(settings, dict) else ({}, "it is no JSON object")
 
 
+def _is_specific(route: Mapping[str, Any]) -> bool:
+    """Returns whether a route, as ``ip -j`` prints it, would keep the new swarm from using its addresses."""
+    destination = route.get("dst", "default")
+    has_gateway = "gateway" in route or "nexthops" in route
+    return destination != "default" and not is_catch_all(IPv4Network(destination, strict=False), has_gateway)
+
+
 def parse_facts(lines: Iterable[str]) -> HostFacts:
     """Parses the ``NAME=VALUE`` lines of the script that looks at a host."""
     values = dict(line.partition("=")[::2] for line in lines)
@@ -310,7 +326,7 @@ def parse_facts(lines: Iterable[str]) -> HostFacts:
     settings, settings_error = _parse_settings(base64.b64decode(values.get("settings", "")))
     return HostFacts(
         listening=frozenset(values.get("listening", "").split()),
-        routes=tuple(route["dst"] for route in routes if route.get("dst", "default") != "default"),
+        routes=tuple(route["dst"] for route in routes if _is_specific(route)),
         mtus={
             info["local"]: link["mtu"] for link in links for info in link.get("addr_info", ()) if "local" in info
         },

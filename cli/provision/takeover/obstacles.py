@@ -40,7 +40,7 @@ def obstacles(survey: Survey, inventory: Inventory, now: datetime, prepared: Col
         texts = _of_host(host, () if host.hostname in prepared else needed_ports(inventory), now)
         found += (f"host {host.hostname}: {text}" for text in texts)
     for spec in inventory.networks:
-        found += (f"network {spec['Name']}: {text}" for text in _of_network(spec, inventory))
+        found += (f"network {spec['Name']}: {text}" for text in _of_network(spec, survey, inventory))
     for file in inventory.files:
         if refusal := rules.file_refusal(file):
             found.append(f"{file.kind} {file.spec['Name']}: {refusal}; replace it, and remove it")
@@ -50,7 +50,26 @@ def obstacles(survey: Survey, inventory: Inventory, now: datetime, prepared: Col
     for service in inventory.services:
         texts = _of_service(service, survey, inventory)
         found += (f"service {service.name}: {text}" for text in texts)
-    return found + list(work_in_progress(survey))
+    return [*found, *_unplaced_replicas(survey, inventory), *work_in_progress(survey)]
+
+
+def _unplaced_replicas(survey: Survey, inventory: Inventory) -> Iterator[str]:
+    """Yields an obstacle for each service with a running replica that the scheduler would refuse on its host."""
+    services = [service for service in inventory.services if not rules.service_refusal(service)]
+    for member in inventory.members:
+        host = survey.by_node[member.id]
+        running = (
+            service
+            for service in services
+            for replica in service.replicas
+            if replica.node_id == member.id and replica.state is ReplicaState.RUNS
+        )
+        refusals = rules.placement_refusals(member, host.info, host.api_version, running)
+        for name, reason in {service.name: reason for service, reason in refusals}.items():
+            yield (
+                f"service {name}: its replica on {member.hostname} would not start there ({reason}): change the "
+                "service with 'docker service update', or change the host"
+            )
 
 
 def node_obstacles(survey: Survey) -> Iterator[str]:
@@ -83,7 +102,7 @@ def _of_host(host: HostContents, ports: Collection[str], now: datetime) -> Itera
     if (addr := host.info["Swarm"].get("NodeAddr")) not in facts.mtus:
         yield f"it advertises {addr}, which is on none of its interfaces: have it join with an address of its own"
     if not facts.can_restart_engine:
-        yield "an undo could not restart its engine, as there is no docker.service: install the engine with apt"
+        yield "an undo could not restart its engine, as there is no docker.service: add such a unit"
     if not facts.has_docker_command:
         yield "it lacks the command 'docker', with which it leaves Docker Swarm: install Docker's client there"
     if facts.expires_at is None or facts.expires_at < now + _SHORTEST_WAY_BACK:
@@ -91,8 +110,10 @@ def _of_host(host: HostContents, ports: Collection[str], now: datetime) -> Itera
         yield f"its certificate in Docker Swarm expires too soon for an undo: run {renew} on a manager"
 
 
-def _of_network(spec: NetworkSpec, inventory: Inventory) -> Iterator[str]:
-    subnets = [config.get("Subnet", "") for config in spec.get("IPAM", {}).get("Config") or ()]
+def _of_network(spec: NetworkSpec, survey: Survey, inventory: Inventory) -> Iterator[str]:
+    # The spec lacks the subnets if a host has a route into one of them.
+    network = next(network for network in survey.networks if network["Name"] == spec["Name"])
+    subnets = [config.get("Subnet") or "" for config in (network.get("IPAM") or {}).get("Config") or ()]
     remedy = "move its services to a plain overlay network, and remove it"
     if spec["Driver"] != "overlay":
         yield f"the driver {spec['Driver']} is not supported: {remedy}"

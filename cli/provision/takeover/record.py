@@ -190,6 +190,15 @@ class Inventory(Struct, frozen=True, kw_only=True):
         return next((member.hostname for member in self.members if member.id == node_id), node_id)
 
 
+class TcpPort(Struct, frozen=True):
+    """A published TCP port on one host. ``is_local`` says that its mode is ``host``."""
+
+    service_id: str
+    node_id: str
+    number: int
+    is_local: bool
+
+
 class Returning(Struct, frozen=True, kw_only=True):
     """What an undo has found before it stops anything."""
 
@@ -210,6 +219,8 @@ class Record(Struct, frozen=True, kw_only=True):
     unlock_digest: str = ""
     #: What the new swarm had before its first service started, as ``way_back.summary`` describes it.
     baseline: dict[str, dict[str, str]] = {}
+    #: The ports that answered from another host right before the switch.
+    answering: tuple[TcpPort, ...] = ()
     returning: Returning | None = None
 
     @property

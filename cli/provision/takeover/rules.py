@@ -4,20 +4,30 @@ This is the only module of the client that imports those components. What it imp
 that the client has on every system.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
+from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from pyswarm.cli.api.types.objects import NetworkSpec
 from pyswarm.cli.provision.takeover.record import Member, MovedFile, MovedService
 from pyswarm.common import types
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.object_names import check_network_name
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.nodes.engine_description import description, reported_as_lacking
+from pyswarm.common.nodes.engine_support import refusal, with_lacking
+from pyswarm.common.types.cluster import ALLOWED_AT_INIT, Policy
 from pyswarm.gateway.docker_json import specs as parsers
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec
 from pyswarm.manager.control.validate.specs import check_service
 from pyswarm.manager.tasks.scheduler import constraints
+from pyswarm.manager.tasks.scheduler.filters import NodeFilters
+from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
+from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
 
 def parsed(service: MovedService) -> types.ServiceSpec:
@@ -61,6 +71,29 @@ def allowed_nodes(service: MovedService, members: Iterable[Member]) -> set[str]:
     """Returns the IDs of the nodes that meet the service's constraints."""
     required = constraints.readable(parsed(service).task_template.placement.constraints)
     return {member.id for member in members if constraints.fits(required, _node(member))}
+
+
+def placement_refusals(
+    member: Member, info: Mapping[str, Any], api_version: str, replicas: Iterable[MovedService]
+) -> Iterator[tuple[MovedService, str]]:
+    """Yields the services of which the scheduler would refuse a replica on a node, each with the reason.
+
+    ``replicas`` has a service once for each of its replicas that run on the node. ``info`` is the answer of the
+    node's engine to ``GET /info``, and ``api_version`` is the version of that engine's API.
+    """
+    node = _node(member)
+    of_engine = description(info, hostname=node.description.hostname, api_version=api_version)
+    described = with_format(with_lacking(of_engine, reported_as_lacking(info)), NEWEST_FORMAT)
+    ready = types.NodeStatus(state=types.NodeState.READY, addr=member.addr)
+    load = NodeLoad(replace(node, description=described, status=ready))
+    for number, service in enumerate(replicas):
+        task = types.Task(id=str(number), service_id=service.id, spec=parsed(service).task_template)
+        requirements = requirements_of(task)
+        failed = NodeFilters(requirements, Policy(allowed=ALLOWED_AT_INIT)).failed(load)
+        if failed is None:
+            load.add(task)
+        else:
+            yield service, refusal(requirements.engine, described) or failed.explain(1)
 
 
 def _node(member: Member) -> types.Node:

@@ -1,7 +1,7 @@
 """Reads what the two swarms and their hosts have. Nothing here changes anything."""
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, NamedTuple
@@ -19,7 +19,7 @@ from pyswarm.cli.provision.takeover.way_back import NewSwarm
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer
 from pyswarm.cli.specs.registry_auth import credentials, registry_auth
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.image import registry_of
+from pyswarm.common.docker.image import registry_of, repository_of
 from pyswarm.common.docker.ownership import is_keeper, is_of_drill
 from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.security.registry_auth import address_of
@@ -80,6 +80,10 @@ def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
     networks = docker.get("/networks", filters=json.dumps({"scope": ["swarm"]}))
     names = {network["Id"]: network["Name"] for network in networks}
     for service in services:
+        # Portainer's form gives the networks in this older field, which engines before 29 return unchanged.
+        if older := service["Spec"].pop("Networks", None):
+            template = service["Spec"]["TaskTemplate"]
+            template["Networks"] = template.get("Networks") or older
         for attached in service["Spec"]["TaskTemplate"].get("Networks") or ():
             if attached["Target"] not in names:
                 names[attached["Target"]] = docker.get(f"/networks/{attached['Target']}")["Name"]
@@ -98,7 +102,7 @@ def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
 
 
 def _with_paths_and_images(machine: Machine, host: HostContents, services: Sequence[Service]) -> HostContents:
-    """Adds what a host has of the paths and images of these services."""
+    """Adds what a host has of the paths and images of these services, and the version of its engine's API."""
     paths, images = set[str](), {container.get("ImageID", "") for container in host.tasks}
     for spec in (service["Spec"] for service in services):
         paths.update(
@@ -107,7 +111,8 @@ def _with_paths_and_images(machine: Machine, host: HostContents, services: Seque
         images.add(spec["TaskTemplate"].get("ContainerSpec", {}).get("Image", ""))
     inspected = {ref: found(machine.engine, f"/images/{ref}/json") for ref in images if ref and "@" not in ref}
     layers = {ref: tuple(image["RootFS"].get("Layers") or ()) for ref, image in inspected.items() if image}
-    return host._replace(filled_paths=machine.filled_among(sorted(paths)), layers=layers)
+    api_version = machine.engine.get("/version")["ApiVersion"]
+    return host._replace(filled_paths=machine.filled_among(sorted(paths)), layers=layers, api_version=api_version)
 
 
 def survey_objects(swarm: Client) -> NewSwarm:
@@ -166,7 +171,7 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
     Docker Swarm does not show the credentials that it has. An image without a digest may be in no registry at all,
     so a missing login is only noted.
     """
-    auths, obstacles, silent = {}, [], set[str]()
+    auths, obstacles, silent = dict[str, str](), [], set[str]()
 
     def refusal(image: str, auth: str) -> RegistryRefusal | bool:
         """Returns False if the registry has the image, and True if it has not said."""
@@ -181,9 +186,14 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
         silent.add(registry_of(image))
         return True
 
-    unchecked, without_login = set(), []
-    for image in sorted(set(images)):
-        registry = registry_of(image)
+    # A registry may count each lookup, and grants access by the repository. So one image stands for all.
+    repositories: dict[str, list[str]] = {}
+    for image in sorted(set(images), key=lambda image: ("@" not in image, image)):
+        repositories.setdefault(repository_of(image), []).append(image)
+    unchecked, public, without_login = set(), set[str](), []
+    refused: dict[str, list[str]] = {}
+    for repository, members in sorted(repositories.items()):
+        image, registry = members[0], registry_of(members[0])
         try:
             has_login = any(credentials(address_of(registry)).values())
         except CliError as exc:
@@ -193,22 +203,43 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
             continue
         if not (has_login or "@" in image or image.startswith("sha256:")):
             without_login.append(image)
-        if not (has_login or "@" in image) or not (result := refusal(image, "")):
+        if not (has_login or "@" in image):
+            continue
+        if not (result := refusal(image, "")):
+            if has_login:
+                public.add(registry)
             continue
         if has_login:
-            auths[image] = registry_auth(image)
+            auths |= dict.fromkeys(members, registry_auth(image))
             result = refusal(image, auths[image])
         if result is RegistryRefusal.ACCESS and "@" in image:
-            login = quoted_command("docker login", registry)
-            obstacles.append(f"image {image.partition('@')[0]} needs a working login: run {login} on this machine")
+            refused.setdefault(registry, []).append(repository)
         elif result and "@" in image:
             unchecked.add(registry)
-    notes = [
-        f"{name} has not said whether its images need a login. The hosts use theirs." for name in sorted(unchecked)
-    ]
+    for registry, names in refused.items():
+        login = quoted_command("docker login", registry)
+        obstacles.append(f"{registry} needs a working login for {abridged(names)}: run {login} on this machine")
+    return Logins(auths, list(dict.fromkeys(obstacles)), list(_notes(auths, public, unchecked, without_login)))
+
+
+def _notes(
+    with_login: Iterable[str], public: Iterable[str], unchecked: Iterable[str], without_login: Sequence[str]
+) -> Iterator[str]:
+    """Yields what the plan says about logins. ``with_login`` and ``without_login`` are images, and the other two
+    are registries.
+    """
+    for registry in sorted(set(map(registry_of, with_login))):
+        yield (
+            f"This machine's login for {registry} is stored in the services that need it. If it expires, renew it "
+            "there with 'pyswarm service update --with-registry-auth'."
+        )
+    for registry in sorted(public):
+        login = quoted_command("pyswarm login", registry)
+        yield f"The public images of {registry} are pulled without a login, unless you run {login} afterwards."
+    for registry in sorted(unchecked):
+        yield f"{registry} has not said whether its images need a login. The hosts use theirs."
     if without_login:
-        notes.append(
+        yield (
             f"Docker Swarm's stored logins do not move, and this machine has none for {abridged(without_login)}. "
             "If such an image comes from a private registry, run 'docker login' here first."
         )
-    return Logins(auths, list(dict.fromkeys(obstacles)), notes)

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from pyswarm.cli.api.types.objects import NodeSpec, SwarmSpec
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision import health
-from pyswarm.cli.provision.takeover import actions, plan
+from pyswarm.cli.provision.takeover import actions, answers, plan
 from pyswarm.cli.provision.takeover.data import has_data, kept_paths
 from pyswarm.cli.provision.takeover.inventory import (
     EGRESS_NETWORK,
@@ -31,6 +31,7 @@ from pyswarm.cli.provision.takeover.inventory import (
 from pyswarm.cli.provision.takeover.journal import Journal
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.obstacles import node_obstacles, obstacles, work_in_progress
+from pyswarm.cli.provision.takeover.open_ports import port_obstacles
 from pyswarm.cli.provision.takeover.record import (
     MANAGER_PORT,
     Inventory,
@@ -113,6 +114,7 @@ def check(machines: Sequence[Machine], before: Record | None, *, encrypted: bool
         record,
         [
             *obstacles(survey, judged, datetime.now(UTC), prepared),
+            *port_obstacles(machines, survey, inventory),
             *logins.obstacles,
             *foreseen_obstacles(record.inventory, survey.by_node),
         ],
@@ -199,6 +201,8 @@ class TakingOver:
         spec: SwarmSpec = {
             **self._settings,
             "Labels": {**labels, UNDO_UNTIL_LABEL: str(inventory.undo_until)},
+            # Docker Swarm's routing mesh serves no IPv6 client.
+            "Pyswarm": {**self._settings.get("Pyswarm", {}), "IPv6Ports": False},
             "Orchestration": former.get("Orchestration") or {},
             "TaskDefaults": former.get("TaskDefaults") or {},
             "CAConfig": {"NodeCertExpiry": (former.get("CAConfig") or {}).get("NodeCertExpiry", 0)},
@@ -258,6 +262,8 @@ class TakingOver:
                 raise CliError("; ".join(problems))
             if away := [node["ID"] for node in journal.swarm.get("/nodes") if node["Status"]["State"] != "ready"]:
                 raise CliError(f"pyswarm is not ready on {abridged([*map(journal.inventory.hostname, away)])}")
+            if not journal.record.has_reached(Step.STOP):
+                journal.record = replace(journal.record, answering=answers.answering_ports(journal, now.services))
         inventory = replace(journal.inventory, services=now.services, attachments=now.attachments)
         journal.record = replace(journal.record, inventory=inventory)
 
@@ -321,6 +327,8 @@ class TakingOver:
     def _confirm(self) -> None:
         journal = self._journal
         actions.wait_until_up(journal.swarm, journal.inventory.services)
+        answers.require_mesh(journal)
+        answers.wait_until_answering(journal, journal.swarm, journal.record.answering)
         journal.each(self._warn_of_listeners)
         paused = (member.id for member in journal.inventory.members if member.availability == "pause")
         actions.set_availabilities(journal, journal.swarm, dict.fromkeys(paused, "pause"))

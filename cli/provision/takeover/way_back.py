@@ -27,6 +27,7 @@ from pyswarm.cli.provision.takeover.rules import allowed_nodes, parsed
 from pyswarm.cli.shared.json_objects import without_keys
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.engine_settings import has_nftables
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.text import abridged
@@ -268,9 +269,8 @@ def engine_obstacles(host: HostContents) -> Iterator[str]:
             f"host {host.hostname} has live-restore, with which Docker Swarm does not start: turn it off in "
             f"{config}, and run 'systemctl reload docker'"
         )
-    driver = str((host.info.get("FirewallBackend") or {}).get("Driver") or "")
-    has_nftables = settings.get("firewall-backend") == "nftables" or driver.startswith("nftables")
-    if has_nftables and settings.get("iptables") is not False:
+    is_nftables = settings.get("firewall-backend") == "nftables" or has_nftables(host.info)
+    if is_nftables and settings.get("iptables") is not False:
         yield (
             f"host {host.hostname} has the firewall backend nftables, with which Docker Swarm does not start: set "
             f'"firewall-backend": "iptables" in {config}, and run \'systemctl restart docker\''
@@ -392,6 +392,14 @@ def unpin(spec: ServiceSpec, added: Sequence[str]) -> None:
     placement = spec["TaskTemplate"].get("Placement") or {}
     if placement.get("Constraints"):
         placement["Constraints"] = [text for text in placement["Constraints"] if text not in added]
+
+
+def udp_ports(services: Iterable[Service], tasks: Iterable[Task]) -> list[int]:
+    """Returns the UDP ports that Docker Swarm publishes, in the routing mesh or in mode ``host``."""
+    lists = [(service.get("Endpoint") or {}).get("Ports") for service in services]
+    lists += [(task["Status"].get("PortStatus") or {}).get("Ports") for task in tasks]
+    ports = (port for listed in lists for port in listed or () if port.get("Protocol") == "udp")
+    return sorted({port["PublishedPort"] for port in ports if port.get("PublishedPort")})
 
 
 def spread_homes(services: Iterable[MovedService]) -> dict[str, list[str]]:

@@ -373,9 +373,10 @@ def test_an_engine_leaves_only_for_the_owner_and_with_a_copy_of_its_state(tmp_pa
         first.leave_docker_swarm()
     assert not (tmp_path / "calls").exists()
     second.leave_docker_swarm()
-    leave, flush = (tmp_path / "calls").read_text().splitlines()
+    leave, nat_flush, filter_flush = (tmp_path / "calls").read_text().splitlines()
     assert leave.endswith("swarm leave --force")
-    assert flush.endswith("-t nat -F DOCKER-INGRESS")
+    assert nat_flush.endswith("-t nat -F DOCKER-INGRESS")
+    assert filter_flush.endswith("-t filter -F DOCKER-INGRESS")
     second.forget()
     with pytest.raises(CliError, match="another command has continued"):
         first.leave_docker_swarm()

@@ -1,0 +1,128 @@
+"""Finds what would open a closed port in a takeover, or close an open port. Nothing here changes anything."""
+
+import base64
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from ipaddress import IPv4Network
+from typing import Any
+
+from pyswarm.cli.provision.takeover import docker_user
+from pyswarm.cli.provision.takeover.docker_user import MeshPaths, MeshPort
+from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, Survey
+from pyswarm.cli.provision.takeover.journal import on_each
+from pyswarm.cli.provision.takeover.machine import Machine
+from pyswarm.cli.provision.takeover.record import Inventory, MovedService
+from pyswarm.cli.provision.takeover.survey import found
+from pyswarm.cli.specs.ipv6_ports import withheld_smtp_ports
+from pyswarm.common.command_lines import in_quotes, option, quoted_command
+from pyswarm.common.docker.labels import DUAL_STACK_LABEL, IPV4_ONLY_LABEL
+from pyswarm.common.text import abridged, escaped
+
+#: Prints the table ``filter``. Base64 keeps the line breaks and the bytes of the admin's comments.
+_LIST_RULES = f"""
+command -v iptables >/dev/null || exit 0
+rules=$(iptables -w 5 -S 2>/dev/null) || rules=$(iptables -w 5 -S {docker_user.CHAIN})
+printf %s "$rules" | base64
+"""
+#: Stands for a subnet that is not known, so that any rule with an address may match.
+_ANY_SUBNET = IPv4Network("0.0.0.0/0")
+
+
+def port_obstacles(machines: Sequence[Machine], survey: Survey, inventory: Inventory) -> list[str]:
+    """Returns the obstacles that keep the published ports from answering exactly the clients that they answer."""
+    hosts = {host.hostname: host for host in survey.by_node.values()}
+
+    def of_host(machine: Machine) -> list[str]:
+        if (egress := found(machine.engine, f"/networks/{EGRESS_NETWORK}")) is None:
+            return []
+        listing = base64.b64decode("".join(machine.run(_LIST_RULES))).decode(errors="replace")
+        texts = host_obstacles(listing, egress, hosts[machine.hostname].standalone, inventory)
+        return [f"host {machine.hostname}: {text}" for text in texts]
+
+    by_host = on_each([machine for machine in machines if machine.hostname in hosts], of_host)
+    return [*(text for texts in by_host for text in texts), *smtp_obstacles(inventory.services)]
+
+
+def host_obstacles(
+    listing: str, egress: Mapping[str, Any], standalone: Iterable[Mapping[str, Any]], inventory: Inventory
+) -> Iterator[str]:
+    """Yields the obstacles of a host. ``listing`` has its rules as ``iptables -S`` prints them. ``egress`` is its
+    network ``docker_gwbridge``, and ``standalone`` its own containers, as the engine inspects them.
+    """
+    paths = _paths(egress, inventory)
+    review = docker_user.review(listing, _mesh_ports(inventory.services), paths)
+    for changed in review.changed:
+        ports = abridged([f"{port.published}/{port.protocol}" for port in changed.ports])
+        remedy = (
+            f"run {in_quotes('; '.join(changed.commands))}, which suits both swarms, and save the rules"
+            if changed.commands
+            else "add '-m conntrack ! --ctstate DNAT' to it, and match published ports with --ctorigdstport"
+        )
+        yield escaped(
+            f"the rule {in_quotes(changed.rule)} would change its meaning for {ports}, as it would see the task's "
+            f"address and port: {remedy}"
+        )
+    if review.exemption:
+        yield (
+            f"its chain {docker_user.CHAIN} might drop connections that another host has admitted, which Docker "
+            f"Swarm hides from it: run {in_quotes(review.exemption)} last, which suits both swarms, and save the "
+            "rules"
+        )
+    if paths.bridge not in docker_user.GUARDED_BRIDGES:
+        yield from _renaming_obstacles(listing, paths, standalone)
+
+
+def _renaming_obstacles(listing: str, paths: MeshPaths, standalone: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+    """Yields what depends on the name of an egress bridge that the agent will rename, or keeps it from that."""
+    renaming = f"pyswarm renames the bridge {paths.bridge} to {EGRESS_NETWORK}"
+    for rule in docker_user.rules_naming(listing, paths.bridge):
+        yield escaped(
+            f"{renaming}, so the rule {in_quotes(rule)} would change its meaning: write "
+            f"'-s {paths.bridge_subnet}' for its -i, and '-d {paths.bridge_subnet}' for its -o"
+        )
+    for container in standalone:
+        if EGRESS_NETWORK in (container["NetworkSettings"].get("Networks") or {}):
+            name = container["Name"].lstrip("/")
+            disconnect = quoted_command("docker network disconnect", EGRESS_NETWORK, name)
+            yield f"{renaming}, which it cannot do while {name} is connected: run {disconnect}"
+
+
+def _paths(egress: Mapping[str, Any], inventory: Inventory) -> MeshPaths:
+    subnet = _subnet(egress)
+    sandbox = ((egress.get("Containers") or {}).get("ingress-sbox") or {}).get("IPv4Address", "").partition("/")[0]
+    return MeshPaths(
+        bridge=(egress.get("Options") or {}).get("com.docker.network.bridge.name") or f"br-{egress['Id'][:12]}",
+        bridge_subnet=subnet,
+        sandbox=IPv4Network(sandbox) if sandbox else subnet,
+        ingress_subnet=next((_subnet(spec) for spec in inventory.networks if spec.get("Ingress")), _ANY_SUBNET),
+        has_other_hosts=len(inventory.members) > 1,
+    )
+
+
+def _subnet(network: Mapping[str, Any]) -> IPv4Network:
+    subnets = (config.get("Subnet") or "" for config in (network.get("IPAM") or {}).get("Config") or ())
+    return next((IPv4Network(subnet, strict=False) for subnet in subnets if "." in subnet), _ANY_SUBNET)
+
+
+def _mesh_ports(services: Iterable[MovedService]) -> list[MeshPort]:
+    return [
+        MeshPort(port.get("Protocol", "tcp"), port["PublishedPort"], port["TargetPort"])
+        for service in services
+        for port in json.loads(service.ports_json)
+        if port.get("PublishMode", "ingress") == "ingress" and port.get("PublishedPort")
+    ]
+
+
+def smtp_obstacles(services: Iterable[MovedService]) -> Iterator[str]:
+    """Yields an obstacle for each port 25 in mode ``host`` that would close over IPv6 without a label."""
+    for service in services:
+        if IPV4_ONLY_LABEL in (service.spec.get("Labels") or {}):
+            continue
+        for published, _ in withheld_smtp_ports(service.spec, is_on=False):
+            label = option("--label-add", f"{DUAL_STACK_LABEL}={published}")
+            update = quoted_command("docker service update", label, service.name)
+            yield (
+                f"service {service.name}: its port {published} would close over IPv6, whose clients look like "
+                f"local ones to a mail server: run {update} to keep it open, or use the label {IPV4_ONLY_LABEL} "
+                "to close it, and do the same in the stack file"
+            )
