@@ -10,7 +10,7 @@ unexport PYTHONDONTWRITEBYTECODE
 WORKERS ?= 4
 # The groups of deploy/setup.sh that the tests of `test-e2e` need, and those that any test may need.
 E2E_GROUPS := browser debian vagrant wg
-LONG_GROUPS := $(E2E_GROUPS) dnsmasq emulator pipx psql
+LONG_GROUPS := $(E2E_GROUPS) dnsmasq emulator kernel pipx psql
 # `make test` must not even import these files, because some of them import libraries that it does not install.
 E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.

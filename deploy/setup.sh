@@ -27,6 +27,7 @@ declare -A groups=(
   [dnsmasq]=dnsmasq-base:dnsmasq
   [emulator]=qemu-system-x86:qemu-system-x86_64
   [iperf]=iperf3
+  [kernel]='bc bison flex gcc libc6-dev make xz-utils:xz'
   [libvirt]='vagrant-libvirt libvirt-daemon:libvirtd libvirt-daemon-driver-qemu dnsmasq-base libfaketime'
   [nginx]='nginx nghttp2-client:h2load'
   [pipx]=pipx

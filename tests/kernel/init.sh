@@ -2,7 +2,7 @@
 # The first process of the test kernel. Its root is the machine's root, read-only, and $EXCHANGE is a directory of the
 # machine with the script `command`. It runs that script on a writable view of the root, and leaves the file `status`.
 set -eu
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
 
 # All writes go to the disk, which is discarded.
 root=/mnt/root

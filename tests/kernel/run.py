@@ -19,9 +19,16 @@ from lab import programs
 
 _MEMORY = "4G"
 _DISK_SIZE = "16G"
-#: These packages are unpacked and not installed, because they would start servers on the machine.
-_NFS = programs.Program(
-    "nfs", "", ("nfs-kernel-server", "nfs-common", "libevent-core-2.1-7", "libwrap0", "libnfsidmap1"), {}
+#: The programs that only the tests in this kernel need. Their packages are unpacked and not installed, because
+#: some would start servers on the machine.
+_TOOLS = programs.Program(
+    "kernel-tools",
+    "",
+    (
+        *("nfs-kernel-server", "nfs-common", "libevent-core-2.1-7", "libwrap0", "libnfsidmap1"),
+        *("conntrack", "libnetfilter-conntrack3", "nginx", "socat"),
+    ),
+    {},
 )
 
 
@@ -46,10 +53,10 @@ def main(command: list[str]) -> int:
 
 
 def _script(command: list[str]) -> str:
-    """Returns the script that adds the programs for NFS, and then runs the command."""
-    nfs = shlex.quote(str(programs.native(_NFS)))
+    """Returns the script that adds the further programs, and then runs the command."""
+    tools = shlex.quote(str(programs.native(_TOOLS)))
     return (
-        f"tar -C {nfs} -c --exclude=./version . | tar -C / -x --keep-directory-symlink\n"
+        f"tar -C {tools} -c --exclude=./version . | tar -C / -x --keep-directory-symlink\n"
         f"cd {shlex.quote(os.getcwd())} && exec {shlex.join(command)}\n"
     )
 

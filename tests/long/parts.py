@@ -9,6 +9,7 @@ from support.repository import ROOT
 #: The files below ``tests`` whose long tests each part runs. A file is in the first part that matches it, so a new
 #: one needs no entry. Split a part that takes more than 20 minutes on two cores.
 PATTERNS = {
+    "kernel": "kernel/*",
     "runbooks": "e2e/runbooks/*",
     "managers": "chaos/* e2e/*_manager* e2e/*_membership* e2e/*_power_cut* e2e/test_faults* e2e/*_context*",
     "recovery": "e2e/*failover* e2e/*recovery* e2e/*host_lost*",
@@ -52,7 +53,11 @@ PROGRAMS = {
 
 def pytest_command(workers: int, arguments: list[str]) -> list[str]:
     """Returns the command that runs the long tests among those which the arguments choose."""
-    return [sys.executable, "-m", "pytest", "-m", "long", "-n", str(workers), "--dist", "loadgroup", *arguments]
+    pytest = [sys.executable, "-m", "pytest", "-m", "long"]
+    if arguments[0].startswith("tests/kernel"):
+        # The test kernel has one processor, so further workers would gain nothing.
+        return [sys.executable, "tests/kernel/run.py", *pytest, *arguments]
+    return [*pytest, "-n", str(workers), "--dist", "loadgroup", *arguments]
 
 
 def commands(workers: int) -> dict[str, list[str]]:

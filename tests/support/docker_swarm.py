@@ -1,15 +1,27 @@
 """Docker's own swarm mode on a lab's engines, in place of pyswarm.
 
-It has the same API and is driven by the same code.
+It is formed with the stock client and its defaults. It has the same API, and is queried by the same code.
 """
 
 import json
+import shutil
+import subprocess
 from pathlib import Path
-
-from lab import api
 
 from support.cluster import Cluster
 from support.env import wait_until
+
+
+def _has_ipvs() -> bool:
+    """Returns whether the kernel has IPVS, or a module with it."""
+    if Path("/proc/net/ip_vs").exists():
+        return True
+    command = ["modprobe", "--dry-run", "--quiet", "ip_vs"]
+    return shutil.which("modprobe") is not None and subprocess.run(command, check=False).returncode == 0
+
+
+#: Docker's defaults, unless the kernel lacks IPVS, which Docker Swarm's virtual IPs and routing mesh need.
+ENDPOINT_MODE, PUBLISH_MODE = ("vip", "ingress") if _has_ipvs() else ("dnsrr", "host")
 
 
 class DockerSwarm(Cluster):
@@ -22,31 +34,17 @@ class DockerSwarm(Cluster):
     def form(self) -> None:
         """Runs ``docker swarm init`` on h1 and ``docker swarm join`` on the others."""
         self.init("h1")
-        at = f"{self.lab.ip('h1')}:2377"
-        tokens = self.get("/swarm")["JoinTokens"]
         for host in self.hosts[1:]:
             self._give_up_live_restore(host)
-            token = tokens["Manager" if host in self.managers else "Worker"]
-            addr = f"{self.lab.ip(host)}:2377"
-            joining = {
-                "ListenAddr": "0.0.0.0:2377",
-                "AdvertiseAddr": addr,
-                "RemoteAddrs": [at],
-                "JoinToken": token,
-            }
-            self._must(host, "/swarm/join", joining)
+            role = "manager" if host in self.managers else "worker"
+            token = self.lab.docker("h1", "swarm", "join-token", "--quiet", role).stdout.strip()
+            self.lab.docker(host, "swarm", "join", "--token", token, f"{self.lab.ip('h1')}:2377")
         self.wait_ready()
 
     def init(self, host: str) -> None:
         """Runs ``docker swarm init`` on a host."""
         self._give_up_live_restore(host)
-        addr = f"{self.lab.ip(host)}:2377"
-        self._must(host, "/swarm/init", {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": addr})
-
-    def _must(self, host: str, path: str, body: dict[str, object]) -> None:
-        status, answer = api.request(self.socket(host), "POST", path, body, timeout_s=60.0)
-        if status != 200:
-            raise SystemExit(f"{host}: POST {path}: {status} {answer}")
+        self.lab.docker(host, "swarm", "init", "--advertise-addr", self.lab.ip(host))
 
     def _give_up_live_restore(self, host: str) -> None:
         """Turns off live-restore, which a lab's engines have and swarm mode refuses.

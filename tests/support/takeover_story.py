@@ -1,45 +1,44 @@
-"""A Docker Swarm that has something of everything, and the checks that all of it is there in either swarm.
-
-Docker Swarm's routing mesh and virtual IPs need IPVS, so its services use ``dnsrr`` and ports in mode ``host``.
-"""
+"""A Docker Swarm that has something of everything, and the checks that all of it is there in either swarm."""
 
 import base64
 import json
 import shlex
 from collections.abc import Callable, Sequence
+from string import Template
 from typing import Any
 
+from support.docker_swarm import ENDPOINT_MODE, PUBLISH_MODE
 from support.env import wait_until
 
 BINARY = bytes(range(256)) + b"\n\n"
 SUBNET = "10.77.5.0/24"
-STACK = """
+STACK = Template("""
 version: "3.8"
 x-idle: &idle
   image: busybox
   command: [sh, -c, 'trap exit TERM; sleep 86400 & wait']
   networks: [shared]
-  deploy: {endpoint_mode: dnsrr}
+  deploy: {endpoint_mode: $ENDPOINT_MODE}
 services:
   db: {<<: *idle, volumes: ["data:/data"], secrets: [key, own, greeting], configs: [settings]}
   shards:
     <<: *idle
     volumes: ["shard:/data", /more]
-    deploy: {endpoint_mode: dnsrr, replicas: 3}
+    deploy: {endpoint_mode: $ENDPOINT_MODE, replicas: 3}
   cache: {<<: *idle, image: with-volume}
   files: {<<: *idle, volumes: ["/srv/files:/data"]}
-  agent: {<<: *idle, volumes: [/data], deploy: {endpoint_mode: dnsrr, mode: global}}
+  agent: {<<: *idle, volumes: [/data], deploy: {endpoint_mode: $ENDPOINT_MODE, mode: global}}
   once:
     <<: *idle
     command: [sh, -c, 'echo once >>/runs/log']
     volumes: ["/srv/runs:/runs"]
-    deploy: {endpoint_mode: dnsrr, restart_policy: {condition: none}}
+    deploy: {endpoint_mode: $ENDPOINT_MODE, restart_policy: {condition: none}}
   web:
     <<: *idle
     command: [sh, -c, 'trap exit TERM; echo web >/tmp/index.html; httpd -f -p 80 -h /tmp & wait']
-    ports: [{target: 80, published: 8080, mode: host}]
+    ports: [{target: 80, published: 8080, mode: $PUBLISH_MODE}]
     deploy:
-      endpoint_mode: dnsrr
+      endpoint_mode: $ENDPOINT_MODE
       restart_policy: {condition: none}
       placement: {constraints: [node.labels.zone == far east]}
       labels: {traefik.enable: "true", traefik.http.routers.web.rule: "PathPrefix(`/`)",
@@ -48,7 +47,7 @@ volumes: {data: {}, shard: {name: "shard-{{.Task.Slot}}"}}
 secrets: {key: {external: true}, greeting: {external: true}, own: {file: own.txt}}
 configs: {settings: {external: true}}
 networks: {shared: {external: true}}
-"""
+""").substitute(ENDPOINT_MODE=ENDPOINT_MODE, PUBLISH_MODE=PUBLISH_MODE)
 #: The directories with data, by the service.
 _DATA = {"db": "/data", "shards": "/data /more", "cache": "/data", "files": "/data", "agent": "/data"}
 
@@ -81,7 +80,8 @@ class Story:
             printf '{{{{.Task.Slot}}}}' | docker config create --template-driver golang settings -
             docker network create -d overlay --attachable --subnet {SUBNET} --label kind=shared shared
             docker node update --label-add 'zone=far east' {last}
-            docker service create -d --no-resolve-image --name job --mode replicated-job --endpoint-mode dnsrr \\
+            docker service create -d --no-resolve-image --name job --mode replicated-job \\
+              --endpoint-mode {ENDPOINT_MODE} \\
               --mount type=bind,src=/srv/runs,dst=/runs busybox sh -c 'echo job >>/runs/log'""",
         )
         self.deploy()

@@ -6,7 +6,7 @@ import pytest
 
 #: The folders of ``tests``, those with the longest files first, so that no worker still has one when the others
 #: are done.
-TIERS = ("chaos", "e2e", "sim", "integration", "component", "unit")
+TIERS = ("kernel", "chaos", "e2e", "sim", "integration", "component", "unit")
 
 
 def tier_of(nodeid: str) -> str:

@@ -3,8 +3,7 @@ back, and moves in again. It has PostgreSQL and Traefik besides the services of 
 
     takeover.py [--engine 26|28] [--hosts N] [--autolock] [--kill]
 
-With ``--kill``, the client is killed in each step of both directions in turn, and then run again. Docker Swarm's
-routing mesh is not tested, as it needs IPVS.
+With ``--kill``, the client is killed in each step of both directions in turn, and then run again.
 """
 
 import argparse
@@ -21,6 +20,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "deploy"))
 
 from lab import programs
 from support import conda_forge, debian_image, postgres
+from support.docker_swarm import ENDPOINT_MODE, PUBLISH_MODE
 from support.env import wait_until
 from support.steps import step
 from support.takeover_story import Story
@@ -86,14 +86,15 @@ class Site:
         shutil.copy(conda_forge.program("traefik"), first.path("/srv/image/traefik"))
         shutil.copy("/lib64/ld-linux-x86-64.so.2", first.path("/srv/image/loader"))
         first.sh("tar -C /srv/image -c . | docker import - traefik")
-        create = "docker service create -d --no-resolve-image --endpoint-mode dnsrr --network shared"
+        create = f"docker service create -d --no-resolve-image --endpoint-mode {ENDPOINT_MODE} --network shared"
         mounts = "--mount source=pg,target=/data --mount type=volume,target=/wal"
         others = " ".join(name for name in self.servers if name != last.name)
         first.sh(f"""set -e
             for node in {others}; do docker node update --availability pause $node; done
             {create} --name pg {mounts} --stop-signal SIGINT \\
               {debian_image.NAME} sh -ec {shlex.quote(postgres.SERVE)}
-            {create} --name traefik --constraint node.hostname=={first.name} -p mode=host,published=80,target=80 \\
+            {create} --name traefik --constraint node.hostname=={first.name} \\
+              -p mode={PUBLISH_MODE},published=80,target=80 \\
               --mount type=bind,src=/var/run/docker.sock,dst=/var/run/docker.sock,readonly traefik {_TRAEFIK}""")
         self.sql("create table orders (id serial)")
         first.sh(f"for node in {others}; do docker node update --availability active $node; done")
@@ -160,7 +161,7 @@ class Site:
 
     def check_dry_run(self) -> None:
         """One run names a host that is left out, a spec that would be refused, and a running job."""
-        create = "docker service create -d --no-resolve-image --endpoint-mode dnsrr"
+        create = f"docker service create -d --no-resolve-image --endpoint-mode {ENDPOINT_MODE}"
         self.first.sh(f"{create} --name odd --constraint node.colour==red busybox true")
         self.first.sh(f"{create} --name slow --mode replicated-job --stop-grace-period 1s busybox sleep 600")
         some = self.hosts.rpartition(" ")[0]

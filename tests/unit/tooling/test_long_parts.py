@@ -22,7 +22,7 @@ def test_every_file_of_tests_is_in_exactly_one_part() -> None:
 
 @pytest.mark.parametrize("name", parts.PATTERNS)
 def test_each_part_has_long_tests_and_no_pattern_is_outdated(name: str) -> None:
-    files = [word for word in parts.commands(1)[name] if word.startswith("tests/")]
+    files = [word for word in parts.commands(1)[name] if "/test_" in word]
     assert any("mark.long" in (ROOT / file).read_text() for file in files)
     for pattern in parts.PATTERNS[name].split():
         assert any(fnmatch(file, f"tests/{pattern}") for file in files), pattern
