@@ -150,6 +150,8 @@ class UpdateFacts:
     described_task_id: str = ""
     #: How many tasks fail although the update has completed.
     failing: int = 0
+    #: How many replicas waited for a node when the update completed.
+    unplaced: int = 0
 
 
 NO_FACTS = UpdateFacts()

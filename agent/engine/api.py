@@ -85,7 +85,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a container at the moment when the engine was asked. Only an inspection fills all fields: the
     entries of a container list and the result of ``Engine.create`` may have default values instead.
 
-    ``started`` means that the engine has started the container, or tried to, at least once. ``egress_addr`` is the
+    ``started`` means that the engine has started the container at least once. ``egress_addr`` is the
     container's address on ``docker_gwbridge``, the bridge through which it reaches the outside and sends DNS
     queries, and ``bridge_addr`` is its address on the engine's default bridge; either may be empty. ``ports`` are
     the ports that it publishes on its host, and ``macs`` are its MAC addresses by network name; both may be empty

@@ -32,8 +32,8 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         task_id=task_of_container(container, config.get("Labels") or {}),
         running=bool(state.get("Running")),
         paused=bool(state.get("Paused")),
-        # A failed start leaves the status "created" with an exit code and an error.
-        started=state.get("StartedAt", _NEVER) != _NEVER or bool(state.get("Error")),
+        # An error is no sign of a start: the engine also leaves one if the caller ends during its request.
+        started=state.get("StartedAt", _NEVER) != _NEVER,
         pid=int(state.get("Pid") or 0),
         egress_addr=str((attached.get(EGRESS) or {}).get("IPAddress") or ""),
         bridge_addr=str((attached.get("bridge") or {}).get("IPAddress") or ""),

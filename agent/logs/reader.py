@@ -116,7 +116,7 @@ class TaskLog:
                                 yield frames
                         broke_off = True
                         continue
-                    if found.started:
+                    if found.started or found.error:
                         async with aclosing(self._read(follow=False, tail=-1)) as rest:
                             async for frames in rest:
                                 yield frames

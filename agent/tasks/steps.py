@@ -182,6 +182,9 @@ class ContainerSteps:
             except (EngineUnavailable, NoSuchContainer, NoSuchNetwork):
                 raise
             except EngineError as exc:
+                # An engine that shuts down fails the starts that are under way. Then this call raises
+                # EngineUnavailable, and the start is tried again.
+                await self._observer.inspect()
                 raise EngineError(f"starting container failed: {exc}", ErrorCause.START_FAILED) from exc
             finally:
                 self.is_starting = False

@@ -281,7 +281,7 @@ def attached(status: TaskStatus, container: ContainerInfo, now: datetime) -> Tas
     """
     seen = ContainerStatus(container_id=container.id, name=container.name)
     status = msgspec.structs.replace(entered(status, TaskState.RUNNING, now), container_status=seen)
-    if container.started and not container.running:
+    if (container.started or container.error) and not container.running:
         return status.with_message("stopped", TaskCause.STOPPED)
     return status.with_message(_MESSAGES[TaskState.RUNNING])
 

@@ -27,13 +27,14 @@ _KEYS = {
     "kept": "Kept",
     "described_task_id": "DescribedTaskID",
     "failing": "Failing",
+    "unplaced": "Unplaced",
 }
 
 
 def message_of(state: str, facts: UpdateFacts) -> str:
     """Returns the message of an update that is in the given state."""
     headline = _OTHER_ROLLBACKS[facts.cause] if facts.cause in _OTHER_ROLLBACKS else _HEADLINES[state]
-    return f"{headline}{cause_and_note(facts)}{_failing_part(facts)}"
+    return f"{headline}{cause_and_note(facts)}{_missing_part(facts)}"
 
 
 def is_automatic(facts: UpdateFacts) -> bool:
@@ -60,11 +61,13 @@ def note_of(facts: UpdateFacts) -> str:
 
 def from_note_on(facts: UpdateFacts) -> str:
     """Returns the end of the message that begins with its note, or an empty text if the message has no note."""
-    return note_of(facts) + _failing_part(facts) if facts.kept else ""
+    return note_of(facts) + _missing_part(facts) if facts.kept else ""
 
 
-def _failing_part(facts: UpdateFacts) -> str:
-    return f"; {failing_tasks(facts)}" if facts.failing else ""
+def _missing_part(facts: UpdateFacts) -> str:
+    failing = f"; {failing_tasks(facts)}" if facts.failing else ""
+    replicas = "replica" if facts.unplaced == 1 else "replicas"
+    return f"{failing}; {facts.unplaced} {replicas} had no node" if facts.unplaced else failing
 
 
 def failing_tasks(facts: UpdateFacts) -> str:
@@ -74,7 +77,7 @@ def failing_tasks(facts: UpdateFacts) -> str:
 
 def split_at_quotes(message: str, facts: UpdateFacts) -> tuple[str, str]:
     """Returns a message up to the first part that may quote a task's error, and the rest of the message."""
-    rest = f"; {facts.obstacle}{note_of(facts)}{_failing_part(facts)}" if facts.obstacle else from_note_on(facts)
+    rest = f"; {facts.obstacle}{note_of(facts)}{_missing_part(facts)}" if facts.obstacle else from_note_on(facts)
     return message.removesuffix(rest), rest.removeprefix("; ")
 
 

@@ -2,13 +2,13 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, TaskCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import Domain, DomainTarget
 from pyswarm.common.types.node import GenericResource
@@ -277,6 +277,11 @@ class Task(Object, frozen=True):
     cause: DecisionCause | None = msgspec.field(default=None, name="NotedCause")
     #: What ``stop_reason`` says.
     stop_cause: DecisionCause | None = msgspec.field(default=None, name="NotedStopCause")
+    #: Whether an update goes on while no node can take the task, because the slot's old task is no better off.
+    may_lack_node: Annotated[bool, Since(10)] = False
+    #: Whether the slot's old task has completed, or there was none. Like the field above, it is set only during an
+    #: update.
+    may_complete: Annotated[bool, Since(10)] = False
 
     def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
         """Returns the task with another stop reason, and with that reason's cause."""
@@ -335,6 +340,11 @@ class Task(Object, frozen=True):
     def is_placed(self) -> bool:
         """Whether the scheduler placed the task. A task of a global service has its node even before that."""
         return bool(self.node_id) and self.status.state.rank >= TaskState.ASSIGNED.rank
+
+    @property
+    def lacks_node(self) -> bool:
+        """Whether the scheduler has tried to place the task, and has found no suitable node."""
+        return not self.is_placed and TaskCause.NO_SUITABLE_NODE in self.status.causes
 
     @property
     def slot_key(self) -> int | str:

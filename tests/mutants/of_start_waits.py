@@ -9,6 +9,14 @@ WAITS = "orchestrator/test_extra_waits.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "server-must-not-complete",
+        "an exit with 0 fails an update if the slot's old task had not completed",
+        "ended_as_meant",
+        "task.may_complete and ",
+        "",
+        "orchestrator/test_update_excuses.py",
+    ),
+    safeguard(
         "early-check-must-pass",
         "an early check that fails does not make a task run",
         "EarlyChecks._passes",

@@ -58,6 +58,8 @@ class Auditor(StoreLoop):
         self._of_node: dict[str, dict[str, Task]] = {}
         self._of_service: dict[str, dict[str, Task]] = {}
         self._touched: set[str] = set()
+        #: The tasks that an update has passed over for lack of a node. They may get a node at any time.
+        self._stranded: set[str] = set()
         #: By slot: tasks that ended by themselves, and restarts, each of which needs one.
         self._deaths: Counter[Key] = Counter()
         self._restarts: Counter[Key] = Counter()
@@ -102,6 +104,8 @@ class Auditor(StoreLoop):
             self._touched.add(event.obj.service_id)
 
     def _keep_task(self, task: Task, now: Task | None) -> None:
+        if task.may_lack_node and task.lacks_node:
+            self._stranded.add(task.id)
         for index in (
             self._slots.setdefault(key_of(task), {}),
             self._of_node.setdefault(task.node_id, {}),
@@ -266,7 +270,7 @@ class Auditor(StoreLoop):
 
     def _updates_few_at_once(self, service: Service) -> None:
         limit = rollback.config_of(service).parallelism
-        tasks = self._of_service.get(service.id, {}).values()
+        tasks = [t for t in self._of_service.get(service.id, {}).values() if t.id not in self._stranded]
         under_way = {t.slot_key for t in tasks if t.is_wanted and _is_half_updated(service, t)}
         assert not limit or len(under_way) <= limit, f"updated at once: {sorted(map(str, under_way))}"
 

@@ -311,7 +311,7 @@ class FakeEngine:
         info = self.found[self._name(name)]
         for attached in self.attachments.get(name, ()):
             if attached.network.network_id not in self.networks:
-                self.found[name] = msgspec.structs.replace(info, started=True, exit_code=128)
+                self.found[name] = msgspec.structs.replace(info, exit_code=128)
                 raise NoSuchNetwork(f"network {attached.network.name} not found")
         self.found[name] = msgspec.structs.replace(
             info,

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.causes import update_facts
+from pyswarm.cli.api.causes import task_causes, update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.tasks.progress.tasks import Lines
-from pyswarm.cli.tasks.states import has_failed, name_of, one_line
-from pyswarm.common.causes import UpdateCause, UpdateFacts
+from pyswarm.cli.tasks.states import has_failed, is_live, name_of, obstacle_of, one_line
+from pyswarm.common.causes import TaskCause, UpdateCause, UpdateFacts
 from pyswarm.common.services import update_messages as messages
+from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -34,6 +36,7 @@ class UpdateOutcome:
         self._end = ""
         self._failing = ""
         self._has_waited = False
+        self._has_unplaced = False
 
     def observe(self, service: Service, converged: bool, lines: Lines) -> bool:
         """Takes note of the service's update status, and shows its messages. Raises CliError if the update or its
@@ -67,7 +70,8 @@ class UpdateOutcome:
             if self._has_waited:
                 lines.set("update", message)
         self._failing = messages.failing_tasks(facts) if facts.failing else ""
-        return state == "completed" and not converged
+        self._has_unplaced = facts.unplaced > 0
+        return (state == "completed" or self._has_unplaced) and not converged
 
     def tell(self, converged: bool, lines: Lines) -> None:
         """Shows how the update has ended. Raises CliError if the update was rolled back although the user had not
@@ -78,11 +82,24 @@ class UpdateOutcome:
             lines.set("verify", "Service is back at its previous spec" if undone else "Service converged")
         if self._end:
             lines.set("rollback", self._end)
+        if self._has_unplaced:
+            self._warn_of_unplaced()
         if undone:
             raise CliError(f"service update rolled back{self._explained(self._cause, self._rollback)}")
         if self._failing:
             kind = "rollback" if self.is_going_back else "update"
             raise CliError(f"service {kind} completed, but {self._failing}{self._reason(UpdateFacts())}")
+
+    def _warn_of_unplaced(self) -> None:
+        """Has the command end by naming the replicas that still wait for a node, with the scheduler's reason."""
+        names: dict[str, list[str]] = {}
+        for task in self._client.listed("tasks", {"service": [self._service_id]}):
+            if is_live(task) and TaskCause.NO_SUITABLE_NODE in task_causes(task):
+                names.setdefault(one_line(obstacle_of(task)), []).append(name_of(task))
+        warn_last(
+            f"{abridged(sorted(waiting))} still {'waits' if len(waiting) == 1 else 'wait'} for a node: {reason}"
+            for reason, waiting in names.items()
+        )
 
     def _explained(self, message: str, facts: UpdateFacts) -> str:
         """Returns the manager's ``message`` with the failed task's error, before its note on what stays."""

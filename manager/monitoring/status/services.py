@@ -39,7 +39,7 @@ from pyswarm.manager.monitoring.status.slots import (
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
-from pyswarm.manager.tasks.orchestrator.details import ended_unasked
+from pyswarm.manager.tasks.orchestrator.details import ended_as_meant, ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import has_other_build
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
@@ -451,6 +451,7 @@ def _last_failed(tasks: Iterable[Task]) -> Task | None:
     failed = (
         task
         for task in tasks
-        if ended_unasked(task) or task.status.state in (TaskState.FAILED, TaskState.REJECTED)
+        if (ended_unasked(task) and not ended_as_meant(task))
+        or task.status.state in (TaskState.FAILED, TaskState.REJECTED)
     )
     return max(failed, key=lambda task: task.created_at, default=None)

@@ -10,6 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from pyswarm.common.causes import caused
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
     JobStatus,
@@ -35,6 +36,7 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     HELD_NO_MORE,
     JOB_RUNS,
     SCALE,
+    UPDATE,
     ChangeTask,
     CreateTask,
     DeleteTask,
@@ -52,6 +54,8 @@ from pyswarm.manager.tasks.orchestrator.actions import (
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
 from pyswarm.manager.tasks.orchestrator.old_settings import with_settings_for_pause
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
+from pyswarm.manager.tasks.orchestrator.predecessors import with_facts_of_predecessor, without_excuse
 from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
 from pyswarm.manager.tasks.orchestrator.start_terms import (
     inherited_ports,
@@ -145,6 +149,7 @@ def carry_out(tx: Transaction, step: Step) -> bool:
             service = _changed_service(tx, service, action)
             tx.update(service)
     _end_demands_for_ports(tx, step)
+    _end_excuses(tx, step)
     return True
 
 
@@ -160,6 +165,14 @@ def _end_demands_for_ports(tx: Transaction, step: Step) -> None:
     for action in step.actions:
         if isinstance(action, ChangeTask) and action.task.status.has_listened:
             for task in released_from_ports(tx.view.tasks.by_slot(action.task.service_id, action.task.slot_key)):
+                tx.update(task)
+
+
+def _end_excuses(tx: Transaction, step: Step) -> None:
+    """Makes the update wait for each slot in which the step has stopped a task that had a node."""
+    for action in step.actions:
+        if isinstance(action, ChangeTask) and action.stop_reason == UPDATE and action.task.is_placed:
+            for task in without_excuse(tx.view.tasks.by_slot(action.task.service_id, action.task.slot_key)):
                 tx.update(task)
 
 
@@ -278,7 +291,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     if service.pull_auth.value:
         task = replace(task, pull_auth=RegistryAuth(value=service.pull_auth.value))
     task = with_settings_for_pause(tx.view, service, task, tx.now)
-    task = _with_start_terms(tx.view, service, task)
+    task = _with_start_terms(tx, service, task)
     return (
         with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
         if action.held_for
@@ -286,13 +299,16 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     )
 
 
-def _with_start_terms(view: View, service: Service, task: Task) -> Task:
+def _with_start_terms(tx: Transaction, service: Service, task: Task) -> Task:
     """Returns a new task with the terms of its start, and with the failures that came before it."""
+    view = tx.view
     in_slot = view.tasks.by_slot(service.id, task.slot_key)
     earlier = sorted(in_slot, key=lambda other: other.created_at, reverse=True)
     if task.spec_version != service.spec_version:
         # The task has kept the old settings, so the attempts of the new release say nothing about it.
         earlier = [other for other in earlier if other.spec_version == task.spec_version]
+    if is_active(service) and tx.can_store(NEW_FORMAT):
+        task = with_facts_of_predecessor(task, earlier)
     task = replace(task, must_listen=must_listen(view, service, task, earlier))
     return replace(
         task,

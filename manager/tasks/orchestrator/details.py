@@ -2,8 +2,9 @@
 
 import msgspec
 
-from pyswarm.common.causes import DecisionCause
+from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.docker.update_order import declared_ports
 from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.base import docker_name
@@ -36,6 +37,29 @@ def ended_unasked(task: Task) -> bool:
     if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
         return False
     return task.is_wanted or task.stop_cause in (DecisionCause.ENDED, DecisionCause.NOT_RESTARTED)
+
+
+def ended_as_meant(task: Task) -> bool:
+    """Returns whether an update's task has exited with 0 and was meant to, as a migration is.
+
+    The restart condition alone does not tell, because many servers have ``on-failure`` too. So the slot's old task
+    must have completed as well, and the task must have neither a port nor a domain.
+    """
+    if task.status.state is not TaskState.COMPLETE or task.spec.restart_policy.condition == "any":
+        return False
+    return task.may_complete and task.domain_port is None and not declared_ports(task.ports, task.service_labels)
+
+
+def was_cut_short(task: Task) -> bool:
+    """Returns whether the task's container was stopped from outside, as by an engine that shut down. That says
+    nothing about the task's release.
+    """
+    return task.status.was_interrupted and TaskCause.DISCONNECTED not in task.status.causes
+
+
+def was_start_cut_short(task: Task) -> bool:
+    """Returns whether the task of a service other than a job was cut short before it was ready."""
+    return was_cut_short(task) and task.status.running_since is None and task.job_iteration is None
 
 
 def end_of(task: Task) -> str:

@@ -8,7 +8,6 @@
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.types import SECOND_NS, Node, NodeAvailability, NodeState, Service, Task, TaskState
@@ -72,6 +71,6 @@ def replacement_timeout_s(service: Service, old: Task, new: Task) -> float:
     """
     if new.restarts - old.restarts >= MAX_FAILED_REPLACEMENTS:
         return 0.0
-    if not new.is_placed and TaskCause.NO_SUITABLE_NODE in new.status.causes:
+    if new.lacks_node:
         return PLACEMENT_TIMEOUT_S
     return service.spec.pyswarm.progress_deadline_ns / SECOND_NS or START_TIMEOUT_S

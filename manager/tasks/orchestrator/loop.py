@@ -435,7 +435,7 @@ class Orchestrator(StoreLoop):
             # The replaced task waits until its successor is prepared, and other slots wait until the successor
             # runs.
             return old.status.state is not new.status.state
-        if new.waits_for_address and not old.waits_for_address:
+        if (new.waits_for_address and not old.waits_for_address) or (new.lacks_node and not old.lacks_node):
             return is_active(service)
         if old.is_placed is not new.is_placed:
             return self._placement_matters(service, new)

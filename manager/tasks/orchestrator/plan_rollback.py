@@ -204,17 +204,18 @@ def _wants_same_tasks(spec: ServiceSpec, other: ServiceSpec) -> bool:
     return means_same(template, other.task_template) and spec.endpoint_spec == other.endpoint_spec
 
 
-def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
+def completed(service: Service, at: datetime, failing: int = 0, unplaced: int = 0) -> UpdateStatus:
     """Returns the status of a completed rolling update or rollback.
 
     ``failing`` is the number of replicas whose new task has failed without failing the update, and that have no
-    healthy new task. The status message names that number.
+    healthy new task. ``unplaced`` is the number of replicas that wait for a node. The message names both.
     """
     if not is_going_back(service):
-        return _status(COMPLETED, UpdateFacts(failing=failing), started_at(service), at)
+        return _status(COMPLETED, UpdateFacts(failing=failing, unplaced=unplaced), started_at(service), at)
     # The message keeps what no task records: a cause other than a failed task, and what the service keeps.
     facts = _facts(service) if _facts(service).reason else _with_note(UpdateFacts(), service)
-    return _status(ROLLBACK_COMPLETED, dataclasses.replace(facts, failing=failing), started_at(service), at)
+    facts = dataclasses.replace(facts, failing=failing, unplaced=unplaced)
+    return _status(ROLLBACK_COMPLETED, facts, started_at(service), at)
 
 
 def cannot_roll_back(service: Service, why: str) -> UpdateStatus:

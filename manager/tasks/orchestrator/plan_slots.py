@@ -5,6 +5,7 @@ A *held* task has the desired state READY: its node prepares it, but does not st
 
 - A task that ends by itself is usually replaced after the restart delay, unless the restart policy forbids that. A
   slot whose task is not restarted is *settled*, and still counts as a replica.
+- A start that was cut short from outside is tried again, whatever the restart policy says.
 - A task that cannot stay on its node is replaced without a delay, whatever the restart policy says. A global
   service gets no replacement while that node cannot take one.
 - An up-to-date task that may still run on a node that is down, and perhaps fits nowhere else, is stopped only once
@@ -39,7 +40,7 @@ from pyswarm.manager.consensus.state.taskhistory import (
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database, written_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
-from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times
+from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times, was_start_cut_short
 from pyswarm.manager.tasks.orchestrator.move import move_among
 from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
@@ -154,6 +155,16 @@ class PlannedSlot:
         return next((t for t in self.wanted if t.desired_state is TaskState.READY and t.replaces in ids), None)
 
     @property
+    def lacks_node(self) -> bool:
+        """Whether the slot is empty, because the scheduler finds no node for its task."""
+        return self.created is None and bool(self.wanted) and all(task.lacks_node for task in self.wanted)
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether the slot lacks a node, and would lack one without the update too (``predecessors.py``)."""
+        return self.lacks_node and all(task.may_lack_node for task in self.wanted)
+
+    @property
     def lacks_address(self) -> bool:
         """Whether a task of the slot waits for a free IP address on a network, and no stopping task of the same
         slot is about to release one.
@@ -188,7 +199,7 @@ class PlannedSlot:
         held_for = self._hold_reason(delay_s, replaces)
         desired = TaskState.READY if held_for else self._planning.goal
         restarts = self._restarts(ended)
-        if reason == act.RESTART:
+        if reason == act.RESTART and not (ended is not None and was_start_cut_short(ended)):
             restarts += 1
         self.created = act.CreateTask(
             self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, replaces
@@ -551,6 +562,8 @@ class PlannedSlot:
         """Returns why the restart policy does not replace an ended task, or an empty string if it does."""
         if self._planning.is_kept(task) and could_not_get_image(task):
             # The task was only an attempt to keep the old settings. The next task gets the new settings.
+            return ""
+        if was_start_cut_short(task):
             return ""
         policy = self._planning.policy
         if policy.condition == "none":

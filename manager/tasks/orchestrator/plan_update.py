@@ -5,11 +5,14 @@ complete.
   has run for the ``delay``.
 - Slots that are empty because a task was lost or failed count towards that limit, unless the failure was
   tolerated.
+- A *stranded* slot finds no node, and would find none with its old version either. It gets the new spec, but does
+  not count towards the limit. The update waits for stranded slots only if the service has no others.
 - Slots without a running task are updated first.
 - The order ``start-first`` becomes ``stop-first`` if the service publishes a fixed port in host mode, has a
   fixed address, keeps a database's data, or its maximum per node leaves no room.
 - A new task has failed if it ends by itself within the ``monitor`` period. The update fails if the share of such
   slots exceeds ``max_failure_ratio``, unless the failure action is ``continue``.
+- A task has not failed if it was meant to end, or if it was cut short from outside and is tried again.
 - The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``
   decides what follows a failure.
 - The update is complete when no slot is outdated, and the last new task has run for the ``monitor`` period.
@@ -29,7 +32,13 @@ from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
-from pyswarm.manager.tasks.orchestrator.details import changes_of, ended_unasked
+from pyswarm.manager.tasks.orchestrator.details import (
+    changes_of,
+    ended_as_meant,
+    ended_unasked,
+    was_cut_short,
+    was_start_cut_short,
+)
 from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.orchestrator.plan_slots import PlannedSlot
 from pyswarm.manager.tasks.orchestrator.version_watch import crashed, has_new_crash
@@ -96,8 +105,13 @@ def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bo
 
 
 def _failed(planning: PlanContext, task: Task) -> bool:
-    """Returns whether the update created the task, and the task ended without being told to stop."""
-    return ended_unasked(task) and _made_by_update(planning, task)
+    """Returns whether the update created the task, and the task ended without being told to stop. An end that
+    says nothing against the release does not count.
+    """
+    if not ended_unasked(task) or ended_as_meant(task) or was_start_cut_short(task):
+        return False
+    is_restarted = planning.policy.condition != "none" and not act.is_given_up(task)
+    return _made_by_update(planning, task) and not (was_cut_short(task) and is_restarted)
 
 
 def plan_update(
@@ -119,7 +133,8 @@ def plan_update(
         return act.SetUpdateStatus(None)
     config = rollback.config_of(service)
     begins = not rollback.is_active(service) or _is_wait_text_outdated(planning)
-    if not begins and (late := _missed_deadline(planning, slots, config)):
+    awaited = _awaited_slots(planning, slots)
+    if not begins and (late := _missed_deadline(planning, awaited, config)):
         planning.paused = True
         return rollback.when_failed(service, late)
     busy = sum(1 for slot in slots if _in_progress(planning, slot, config))
@@ -130,14 +145,23 @@ def plan_update(
     if begins:
         at = timestamp(planning.now_s)
         return act.SetUpdateStatus(rollback.started(at, planning.update_waits_for, planning.update_wait_cause))
-    if not dirty and not busy and _passed_monitoring(planning, slots, config):
+    if not dirty and not busy and _passed_monitoring(planning, awaited, config):
         failing = sum(
             1
             for slot in slots
             if _has_tolerated_failure(planning, slot, config) and not _is_updated(planning, slot)
         )
-        return act.SetUpdateStatus(rollback.completed(service, timestamp(planning.now_s), failing))
+        unplaced = sum(1 for slot in slots if slot.lacks_node)
+        return act.SetUpdateStatus(rollback.completed(service, timestamp(planning.now_s), failing, unplaced))
     return None
+
+
+def _awaited_slots(planning: PlanContext, slots: Sequence[PlannedSlot]) -> Sequence[PlannedSlot]:
+    """Returns the slots that are not stranded, or all slots if the service has no others. A release must not count
+    as complete before it has run anywhere.
+    """
+    others = [slot for slot in slots if not slot.is_stranded]
+    return others if others or planning.omitted.total else slots
 
 
 def _replace_next_slots(
@@ -274,6 +298,8 @@ def _is_awaited(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) 
     """Returns whether the rolling update is waiting for a task to come up in this slot. The caller passes only
     slots without a running task.
     """
+    if slot.is_stranded:
+        return False
     return any(task.replaces for task in slot.wanted) or _in_progress(planning, slot, config)
 
 
@@ -282,8 +308,10 @@ def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
 
     A slot counts while its new task does not run yet, or has run for less than the update's delay. Replacements of
     lost or failed tasks count too, so that the update does not empty more slots while others are empty, unless the
-    update has tolerated the failure.
+    update has tolerated the failure. A stranded slot does not count.
     """
+    if slot.is_stranded:
+        return False
     if (
         slot.created is not None
         and slot.created.reason not in (*_NOT_AN_UPDATE, act.NODE_FITS)
@@ -317,7 +345,12 @@ def _failure_was_tolerated(planning: PlanContext, slot: PlannedSlot, config: Upd
     former = [task for task in slot.tasks if task.id not in wanted]
     if former:
         return _failed_early(planning, former[-1], config)
-    return any(task.reason == act.RESTART for task in slot.wanted)
+    return any(map(_follows_failure, slot.wanted))
+
+
+def _follows_failure(task: Task) -> bool:
+    """Returns whether the task is a restart, and the task before it was not interrupted."""
+    return task.reason == act.RESTART and not any(past.status.was_interrupted for past in task.past_failures[:1])
 
 
 def _passed_monitoring(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> bool:
@@ -354,7 +387,7 @@ def _has_tolerated_failure(planning: PlanContext, slot: PlannedSlot, config: Upd
     """
     may_fail = config.failure_action == "continue" or config.max_failure_ratio > 0
     return may_fail and any(
-        _failed(planning, task) or (task.reason == act.RESTART and _made_by_update(planning, task))
+        _failed(planning, task) or (_follows_failure(task) and _made_by_update(planning, task))
         for task in slot.tasks
     )
 
@@ -414,8 +447,10 @@ def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) 
 
 def _is_updated(planning: PlanContext, slot: PlannedSlot) -> bool:
     """Returns whether the slot has a task with the service's current spec that is running, healthy and
-    not paused.
+    not paused, or that has ended as it was meant to.
     """
+    if slot.settled and planning.is_clean(slot.tasks[-1]):
+        return ended_as_meant(slot.tasks[-1])
     return any(planning.is_clean(t) and t.is_serving for t in slot.wanted)
 
 
