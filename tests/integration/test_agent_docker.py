@@ -101,7 +101,7 @@ async def test_a_missing_program_is_reported(engine: DockerEngine) -> None:
     await engine.create(task, [], egress=True)
     with pytest.raises(EngineError, match="no such file"):
         await engine.start(task.container_name)
-    assert (await engine.inspect(task.container_name)).started
+    assert not (await engine.inspect(task.container_name)).started
 
 
 async def test_a_missing_image_is_reported_in_time(engine: DockerEngine) -> None:

@@ -91,6 +91,7 @@ class UpdateExtras(TypedDict, total=False):
     Kept: str
     DescribedTaskID: str
     Failing: int
+    Unplaced: int
 
 
 class JobStatus(TypedDict, total=False):

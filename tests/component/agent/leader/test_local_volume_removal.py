@@ -32,14 +32,12 @@ async def test_recorded_volumes_are_spared_also_after_a_restart_without_a_leader
         assert await pruned(agent) == ["photos"]
 
 
-async def test_until_a_leader_names_the_recorded_volumes_only_later_volumes_are_pruned(
-    node: Node, leader: FakeDispatcher
-) -> None:
+async def test_until_a_leader_names_the_recorded_volumes_only_later_volumes_are_pruned(node: Node) -> None:
     await create(node, "uploads")
-    async with node.running(leader) as agent:
-        await until(lambda: agent.connected and (node.folder / RECORDED_VOLUMES).exists(), "a session")
+    async with node.running():
+        await until((node.folder / RECORDED_VOLUMES).exists, "the present volumes are saved")
     await create(node, "later")
-    async with node.running(leader) as agent:
+    async with node.running() as agent:
         assert await pruned(agent) == ["later"]
 
 

@@ -64,6 +64,7 @@ OF_THE_VOLUME = {
     "trash_entry_id": "e1",
     "compared_at": datetime(2026, 1, 3, tzinfo=UTC),
     "compared_parts": 3,
+    "is_discarded": True,
 }
 CLAIM = VolumeClaim(service_name="db", slot=1)
 VOLUME = Volume(
