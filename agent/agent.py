@@ -22,6 +22,7 @@ from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import UsageSampler
 from pyswarm.agent.images.queries import register_image_queries
 from pyswarm.agent.images.removal import ImageRemoval
+from pyswarm.agent.images.task_images import TaskImages
 from pyswarm.agent.images.transfer import SwarmImages
 from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.enginelink import ManagerLinks
@@ -39,6 +40,7 @@ from pyswarm.agent.secrets.files import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.secrets.tmpfs import TmpfsDirectories
 from pyswarm.agent.tasks.binds import path_states
 from pyswarm.agent.tasks.db import TaskDB, TaskJournal
+from pyswarm.agent.tasks.move_images import provide_images
 from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.worker import Worker
 from pyswarm.agent.volumes.backups.checks import CheckJobs
@@ -80,6 +82,7 @@ from pyswarm.common.types import NodeDescription, TaskStatus
 from pyswarm.common.types.failures import Failure
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto import queries
+from pyswarm.proto.jobs import PROVIDE_IMAGES
 from pyswarm.proto.synchronous import SynchronousClient
 from pyswarm.proto.v1 import dispatcher_pb2
 
@@ -280,6 +283,7 @@ class Agent:
         Conversions(engine, self._volumes, self._jobs)
         self._syncs = SyncJobs(self._volumes, self._jobs, clock)
         Mover(engine, self._volumes, clock).register(self._jobs)
+        self._jobs.register(PROVIDE_IMAGES, partial(provide_images, TaskImages(engine, self._images)))
         Replacements(engine, self._volumes).register(self._jobs)
         self._backup_sources: BackupSources | None = None
         self._drills: Drills | None = None

@@ -30,6 +30,7 @@ from pyswarm.common.types.drill_order import DrillOrder, DrillReport
 from pyswarm.common.types.move import ByteCount, MovedVolume, MoveRound
 from pyswarm.common.types.replacement import FormerData, Inode, Swap
 from pyswarm.common.types.replication import Epoch, Replica, ReplicaOrder
+from pyswarm.common.types.task import Task
 
 Request = TypeVar("Request")
 Result = TypeVar("Result")
@@ -83,6 +84,8 @@ DISCARD_REPLACEMENT = JobKind("replacement.discard", Swap, _EMPTY)
 
 MEASURE_MOVE = JobKind("move.measure", MovedVolumes, MovedVolumes)
 PREPARE_MOVE = JobKind("move.prepare", MovedVolumes, _EMPTY)
+#: The target of a move gets the images of the tasks that will follow the volumes.
+PROVIDE_IMAGES = JobKind("move.images", list[Task], _EMPTY)
 SEND_MOVE = JobKind("move.send", MoveRound, ByteCount)
 RECEIVE_MOVE = JobKind("move.receive", MoveRound, _EMPTY)
 INSTALL_MOVE = JobKind("move.install", MovedVolume, _EMPTY)

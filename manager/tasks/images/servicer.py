@@ -12,10 +12,12 @@ from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import ImageInfo
+from pyswarm.common.types import ImageInfo, Task
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.streams.hub import StreamHub
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.tasks.images.layer_cache import LayerCache
 from pyswarm.manager.tasks.images.needs import ImageNeeds
 from pyswarm.manager.tasks.images.supply import ImageSupply
@@ -155,8 +157,8 @@ def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
     """Returns the content hash of the image ``name`` that a node's task needs.
 
     The hash is empty if the service's image is not pinned to a node's copy. Raises InvalidArgument without a
-    ``task_id``, PermissionDenied if the task is on another node or has another image, and Unavailable while this
-    manager does not know the task or where it is placed.
+    ``task_id``, PermissionDenied if the task has another image or neither is on the node nor moves there, and
+    Unavailable while this manager does not know the task or where it is placed.
     """
     if not task_id:
         raise InvalidArgument("neither a task nor an image was named")
@@ -164,7 +166,8 @@ def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
     # The leader tells a node of its task before all other managers have heard that the task is placed there.
     if task is None or not task.node_id:
         raise Unavailable("this manager does not know the task yet, or no longer")
-    if task.node_id != node_id or task.spec.container_spec.image != name:
+    is_for_node = task.node_id == node_id or _moves_to(view, task, node_id)
+    if not is_for_node or task.spec.container_spec.image != name:
         raise PermissionDenied(f"no task of node {node_id} needs the image {name}")
     if task.image_key:
         return task.image_key
@@ -173,3 +176,15 @@ def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
     specs = (service.spec, service.previous_spec) if service is not None else ()
     keys = (spec.pyswarm.image_key for spec in specs if spec is not None and spec.image == name)
     return next(keys, "")
+
+
+def _moves_to(view: View, task: Task, node_id: str) -> bool:
+    """Returns whether a volume that the task has to follow is being moved to the node."""
+    for op in view.operations.values():
+        if op.spec.kind != "move" or op.state.ended:
+            continue
+        for volume in filter(None, map(view.volumes.get, op.spec.volumes)):
+            is_target = volume_id(node_id, volume.spec.name) in op.spec.volumes
+            if is_target and (task.service_id, task.slot) in group_of(view, volume).slots:
+                return True
+    return False

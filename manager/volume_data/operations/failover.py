@@ -130,7 +130,7 @@ def begin(tx: Transaction, object_id: str, token: str, later_ids: Container[str]
         switchover.is_working(tx.view, v) for v in volumes
     ):
         # Without a clean unmount, writes that were not flushed would be lost for nothing.
-        return move.begin(tx, volume, target)
+        return move.begin(tx, volume, target, is_failover=True)
     ids = tuple(member.id for member in volumes)
     spec = OperationSpec(
         kind=KIND,

@@ -1,6 +1,7 @@
 """The operation that moves a volume to another node, with the volumes that must be on one node with it. Pure.
 
-1. The volumes are copied in rounds while their tasks run, and once more while the tasks are stopped.
+1. The target first gets the tasks' images, unless the move stands in for a failover. The volumes are then copied
+   in rounds while their tasks run, and once more while the tasks are stopped.
 2. Until the ``Volume`` objects name the new node, the data on the source node is the valid one. It is removed
    last, and a bind-mounted host path is never removed.
 3. A volume with a synchronous standby (a DRBD replica) is not copied. The target is made its standby, and the two
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.compatibility.previous_release import runs_this_release
 from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
@@ -24,6 +26,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import BTRFS
+from pyswarm.manager.access.registries.logins import login_for
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.dataset import is_gone
@@ -66,6 +69,8 @@ class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
     synchronous: tuple[str, ...] = ()
     #: The paths that are copied as parts of other paths, and are not among ``volumes`` either.
     inner: tuple[str, ...] = ()
+    #: Whether the target has yet to get the images of the volumes' tasks.
+    needs_images: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -73,10 +78,12 @@ class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
         return [*(moved.name for moved in self.volumes), *self.synchronous, *self.inner]
 
 
-def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Operation:
+def begin(
+    tx: Transaction, volume: Volume, target: Node, parent: str = "", *, is_failover: bool = False
+) -> Operation:
     """Starts the move of a volume to ``target``, with the other volumes on its node that must stay together with
     it. Raises an error if the move is not possible: usually FailedPrecondition, or AlreadyExists if the target has
-    a volume with one of their names.
+    a volume with one of their names. With ``is_failover``, the move does not wait for the tasks' images.
     """
     group = group_of(tx.view, volume)
     volumes = group.beside_first
@@ -103,6 +110,7 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
         target_id=target.id,
         volumes=tuple(_as_asked(member) for member in copied if member.spec.name not in inner),
         inner=inner,
+        needs_images=not is_failover and runs_this_release(target.description),
         synchronous=tuple(member.spec.name for member in synchronous),
     )
     return steps.begin(tx, spec, move, Stage.CATCHING_UP if synchronous else Stage.MEASURING)
@@ -117,6 +125,9 @@ def _as_asked(volume: Volume) -> MovedVolume:
 
 def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """Returns the next step of a move, or what it waits for."""
+    move = steps.data_of(op, VolumeMove)
+    if op.stage is (Stage.PREPARING_TARGET if move.volumes else Stage.CATCHING_UP) and move.needs_images:
+        return _provide_images(view, op, move)
     decide = {
         Stage.CATCHING_UP: _catch_up,
         Stage.MEASURING: _measure,
@@ -129,7 +140,7 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
         Stage.STARTING_ON_TARGET: _await_tasks,
         Stage.REMOVING_SOURCE: _remove_source,
     }[steps.stage_of(op)]
-    return decide(view, op, steps.data_of(op, VolumeMove))
+    return decide(view, op, move)
 
 
 def cleanup(view: View, op: Operation) -> Sequence[Order]:
@@ -246,6 +257,23 @@ def _quota(moved: MovedVolume) -> dict[str, str]:
     for an ordinary Docker volume.
     """
     return {key: value for key, value in moved.options.items() if key == "size"}
+
+
+def _provide_images(view: View, op: Operation, move: VolumeMove) -> Run:
+    """Returns the job in which the target gets the images of the tasks that will follow the volumes. If the job
+    fails, the move fails before it has stopped a task.
+    """
+    slots = {slot for name in move.names for slot in group_of(view, _source(view, move, name)).slots}
+    tasks = []
+    for slot in sorted(slots):
+        for task in view.tasks.by_slot(*slot):
+            if task.is_wanted and not task.status.state.ended:
+                login = login_for(view.cluster, task.spec.container_spec.image)
+                tasks.append(task if task.pull_auth.value else replace(task, pull_auth=login))
+    return Run(
+        [Order.of(move.target_id, actions.PROVIDE_IMAGES, tasks)] if tasks else (),
+        lambda _tx, _results: advanced(op, op.step, replace(move, needs_images=False)),
+    )
 
 
 def _prepare(view: View, op: Operation, move: VolumeMove) -> Run:

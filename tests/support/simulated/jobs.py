@@ -43,6 +43,7 @@ from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.replacement import STAGING_SUFFIX, FormerData, Swap, kept_stem
 from pyswarm.common.types.replication import Replica, ReplicaOrder
+from pyswarm.common.types.task import Task
 from pyswarm.common.volumes.epochs import restored_replica
 from pyswarm.common.volumes.names import is_path
 from pyswarm.proto import jobs as actions
@@ -145,6 +146,9 @@ class Job:
     def move_measure(self, order: list[MovedVolume]) -> list[MovedVolume]:
         sizes = {moved.name: self._host.directory(moved.name).size_bytes for moved in order}
         return [MovedVolume(name=n, size_bytes=s, file_system="btrfs" if s else "") for n, s in sizes.items()]
+
+    def move_images(self, order: list[Task]) -> None:
+        """Succeeds, because a simulated host can get every image."""
 
     def move_prepare(self, order: list[MovedVolume]) -> None:
         for moved in order:

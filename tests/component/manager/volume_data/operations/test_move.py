@@ -30,7 +30,7 @@ async def test_a_slots_volumes_move_together_and_the_source_goes_last(hosts: Hos
     ended = await hosts.ended(await hosts.move())
     assert (ended.state, ended.result, ended.warnings) == (OperationState.COMPLETED, "h2/data", ())
     assert hosts.jobs == [
-        *[("measure", "h1", "h1"), ("prepare", "h2", "h1")],
+        *[("measure", "h1", "h1"), ("images", "h2", "h1"), ("prepare", "h2", "h1")],
         *[("send", "h1", "h1"), ("receive", "h2", "h1")] * 2,
         *[("send last", "h1", ""), ("receive", "h2", "")] * 2,
         *[("install", "h2", "")] * 2,
@@ -64,6 +64,14 @@ async def test_after_a_failure_the_task_runs_on_the_source(hosts: Hosts, failing
     actions = [action for action, _, _ in hosts.jobs]
     assert "discard" in actions
     assert "remove" not in actions
+
+
+async def test_no_task_stops_before_the_target_has_its_image(hosts: Hosts) -> None:
+    await hosts.add("h2")
+    before = hosts.store.view.tasks.by_service("db")
+    hosts.failing.add(("images", "h2"))
+    assert (await hosts.ended(await hosts.move())).state is OperationState.FAILED
+    assert hosts.store.view.tasks.by_service("db") == before
 
 
 async def test_a_source_that_cannot_be_removed_is_a_warning(hosts: Hosts) -> None:
