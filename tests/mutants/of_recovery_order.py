@@ -6,6 +6,14 @@ ORDER = "recovery/test_recovery_order.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "update-awaits-new-dependency",
+        "an update waits for the new tasks of a dependency that is being changed",
+        "awaited_services",
+        " or changed_dependencies.waits_for_changes(view, service, now)",
+        "",
+        "orchestrator/test_changed_dependencies.py",
+    ),
+    safeguard(
         "recovery-gates",
         "a failover makes a service wait for its dependencies again",
         "hand_over",

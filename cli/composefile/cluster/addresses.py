@@ -42,8 +42,6 @@ class SwarmNetwork(NamedTuple):
     ip_range: str = ""
     #: Who has each address that is not free, by address. A service is given by its name in the swarm.
     holders: Mapping[str, str] = {}
-    #: The fixed addresses of the services that this deployment updates, each with its service's name in the files.
-    releasable: Mapping[str, str] = {}
     #: The end of a message, which says how to create the network again. Empty for an external network.
     advice: str = ""
 
@@ -82,9 +80,6 @@ def add_addresses(project: Project, config: Config, known: Mapping[str, SwarmNet
                 service_name(project.name, name), config["services"][name], address, rivals[address], network
             )
             is_needed = address in uses
-            holder = network.releasable.get(address, name)
-            if not why and not is_needed and holder != name and name in _deployed_before(project, holder, known):
-                why = f"{address} is in use by {service_name(project.name, holder)}{network.advice}"
             if not why:
                 attached["fixed_address"] = address
                 if not is_needed:
@@ -103,24 +98,6 @@ def _mark_unneeded(labels: dict[str, str], address: str) -> None:
     """Tells the managers, which do not know the files, that scaling may take the address from a service."""
     others = labels.get(UNNEEDED_ADDRESSES_LABEL)
     labels[UNNEEDED_ADDRESSES_LABEL] = f"{others},{address}" if others else address
-
-
-def _deployed_before(project: Project, name: str, known: Mapping[str, SwarmNetwork]) -> set[str]:
-    """Returns the services that have to be deployed before the service ``name``, directly or through others: its
-    dependencies, and the services whose addresses it takes over.
-    """
-    found: set[str] = set()
-    pending, services = [name], project.all_services
-    written = {key: written_addresses(project, key) for key in known}
-    while pending:
-        current = pending.pop()
-        earlier = set(services.get(current, {}).get("depends_on", ()))
-        for key, network in known.items():
-            if holder := network.releasable.get(written[key].get(current, "")):
-                earlier.add(holder)
-        pending += earlier - found
-        found |= earlier
-    return found
 
 
 def _first_pool(project: Project, key: str, notices: Notices) -> Config:

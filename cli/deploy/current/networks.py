@@ -95,17 +95,10 @@ def _existing(client: Client, project: Project, key: str, network: Network, depl
     if was_ignored:
         return SwarmNetwork(f"network {key} was deployed without it{advice}")
     holders = _holders(client, network["Id"], deployed)
-    releasable = {
-        address: deployed.updated[service["Spec"]["Name"]]
-        for service in services
-        if service["Spec"]["Name"] in deployed.updated and (address := _fixed_address(service, network["Id"]))
-    }
     if not is_external:
-        return SwarmNetwork(ip_range=pool["IPRange"], holders=holders, releasable=releasable, advice=advice)
+        return SwarmNetwork(ip_range=pool["IPRange"], holders=holders, advice=advice)
     holders |= {text: f"the auxiliary address {name}" for name, text in pool.get("AuxiliaryAddresses", {}).items()}
-    return SwarmNetwork(
-        subnet=pool["Subnet"], gateway=pool.get("Gateway", ""), holders=holders, releasable=releasable
-    )
+    return SwarmNetwork(subnet=pool["Subnet"], gateway=pool.get("Gateway", ""), holders=holders)
 
 
 def _holders(client: Client, network_id: str, deployed: _Deployed) -> dict[str, str]:

@@ -14,7 +14,7 @@ from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm
 from pyswarm.cli.deploy.stack.isolation import IsolationChange, isolation_changes, require_full_names
 from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
 from pyswarm.cli.deploy.stack.move_in import MoveInResources
-from pyswarm.cli.deploy.stack.order import in_order
+from pyswarm.cli.deploy.stack.order import in_order, releases
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused
 from pyswarm.cli.shared.labels import warn_of_labels
@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 
 _REPORT_S, _POLL_S = 10.0, 0.05
+#: How long an update may take to get its status. An update that replaces no task gets none.
+_BEGIN_S = 1.0
 
 #: Makes the request for a service from its spec in the stack, and from its present spec if the service exists.
 RequestOf = Callable[["ServiceSpec", "ServiceSpec | None"], ServiceRequest]
@@ -153,7 +155,10 @@ class StackDeployer:
         # how an earlier update ended.
         self.services = self._listed_services()
         # An update waits for a job that runs again, and must find it in that state.
-        return [self._put_service(spec, request_of) for spec in in_order(steps.services, self.services)]
+        ordered = in_order(steps.services, self.services)
+        for spec in releases(ordered, self.services):
+            self._release(spec)
+        return [self._put_service(spec, request_of) for spec in ordered]
 
     def owns(self, file: StackFile) -> bool:
         """Returns whether a secret or config that ``check`` found to exist belongs to the stack."""
@@ -234,7 +239,10 @@ class StackDeployer:
         made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec, _ in steps.new_files}
         parts = [*volumes, *(file.part for file in (*steps.present_files, *steps.new_files))]
         parts += [StackPart("network", spec["Name"], spec) for spec in steps.networks]
-        for spec in in_order(steps.services, self.services):
+        ordered = in_order(steps.services, self.services)
+        staying = {name: service for name, service in self.services.items() if service not in steps.gone}
+        parts += [StackPart("service", spec["Name"], spec) for spec in releases(ordered, staying)]
+        for spec in ordered:
             parts.append(StackPart("service", spec["Name"], self._with_file_ids(spec, made)))
         removed = [service["Spec"]["Name"] for service in steps.gone]
         keeps_containers = self._move_in is None or not self._move_in.stops_containers
@@ -320,6 +328,22 @@ class StackDeployer:
         for (kind, name), reference in references_in(spec):
             reference[REFERENCE_KEYS[kind].id] = ids[kind, name]
         return spec
+
+    def _release(self, spec: ServiceSpec) -> None:
+        """Gives a service a spec that frees what another service takes over, and waits until the cluster has begun
+        that update, as its beginning changes the service's version.
+        """
+        name = spec["Name"]
+        present = self.services[name]
+        path, version = f"/services/{quote(present['ID'])}/update", str(present["Version"]["Index"])
+        try:
+            self._client.post(path, spec, version=version, registryAuthFrom="spec", resolveImage="0")
+        except DaemonError as exc:
+            raise failed(f"failed to update service {name}", exc) from exc
+        for _ in rounds(_POLL_S, _BEGIN_S):
+            self.services[name] = self._client.one("services", present["ID"])
+            if self.services[name].get("UpdateStatus"):
+                return
 
     def _put_service(self, spec: ServiceSpec, request_of: RequestOf) -> str:
         """Creates the service, or updates it if it exists, and returns its id."""

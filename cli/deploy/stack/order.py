@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import deepcopy
 from graphlib import CycleError, TopologicalSorter
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,8 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
     """Returns the specs in the order in which a deployment sends them: each service after its dependencies.
 
     A service also comes after the services whose ports, addresses or domains it takes over, and after the service
-    whose network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services.
+    whose network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services,
+    and ``releases`` frees what is needed too early.
     Within these rules, the services on shared networks come last: until the stack's own ``db`` exists, that name
     would lead them to another stack's. ``present`` are the stack's services by name.
     """
@@ -57,6 +59,48 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
             late.add(name)
     names.sort(key=late.__contains__)
     return [by_name[name] for name in names]
+
+
+def releases(ordered: list[ServiceSpec], present: Mapping[str, Service]) -> list[ServiceSpec]:
+    """Returns the specs that a deployment sends before the ``ordered`` specs, so that services can exchange ports,
+    domains and fixed addresses.
+
+    Each is the present spec of a service, without what the service gives up and an earlier service takes.
+    """
+    found = []
+    taken: set[str] = set()
+    for spec in ordered:
+        wanted = _claims(spec) | _fixed_addresses(spec)
+        held: set[str] = set()
+        if (service := present.get(spec["Name"])) is not None:
+            held = _claims(service["Spec"]) | _fixed_addresses(service["Spec"])
+            if needed := (held - wanted) & taken:
+                found.append(_without(service["Spec"], needed))
+        taken |= wanted - held
+    return found
+
+
+def _without(spec: ServiceSpec, claims: set[str]) -> ServiceSpec:
+    """Returns the spec without the ports, domains and fixed addresses in ``claims``."""
+    spec = deepcopy(spec)
+    template = spec.get("TaskTemplate") or {}
+    if ports := (spec.get("EndpointSpec") or {}).get("Ports"):
+        spec["EndpointSpec"]["Ports"] = [
+            p for p in ports if not _claims({"EndpointSpec": {"Ports": [p]}}) & claims
+        ]
+    for attached in template.get("Networks") or ():
+        if attached.get("IPv4Address") in claims:
+            del attached["IPv4Address"]
+    for labels in (spec.get("Labels") or {}, (template.get("ContainerSpec") or {}).get("Labels") or {}):
+        domains = labels.get(DOMAIN_LABEL, "").split(",")
+        kept = [domain for domain in domains if not _claims({"Labels": {DOMAIN_LABEL: domain}}) & claims]
+        if not kept:
+            # The options of a domain are not valid without a domain.
+            for label in [label for label in labels if f"{label}.".startswith(f"{DOMAIN_LABEL}.")]:
+                del labels[label]
+        elif kept != domains:
+            labels[DOMAIN_LABEL] = ",".join(kept)
+    return spec
 
 
 def _is_on_shared_network(spec: ServiceSpec) -> bool:

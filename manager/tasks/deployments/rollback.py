@@ -15,6 +15,7 @@ rollback). Pure.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from graphlib import TopologicalSorter
 
 from msgspec.structs import replace
 
@@ -85,7 +86,7 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
         backups=target.backups,
         networks=tuple(spec for spec in target.spec.networks if view.networks.by_name(spec.name) is None),
         files=tuple(files),
-        services=tuple(sorted(steps, key=_sort_key)),
+        services=tuple(sorted(_dependencies_first(steps), key=_sort_key)),
         removed_first=tuple(spec.name for spec in added if _claims(spec) & taken),
         removed_last=tuple(spec.name for spec in added if not _claims(spec) & taken),
         running=tuple(running),
@@ -292,6 +293,13 @@ def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
     for deployment in in_effect:
         for text in deployment.note.data_changes:
             yield f"{text} (deployment {deployment.number})"
+
+
+def _dependencies_first(steps: Sequence[ServiceStep]) -> list[ServiceStep]:
+    """Returns the steps with each service after its dependencies, so that its update finds them changed."""
+    by_name = {step.wanted.name: step for step in steps}
+    graph = {name: [needed.service for needed in step.wanted.pyswarm.depends_on] for name, step in by_name.items()}
+    return [by_name[name] for name in TopologicalSorter(graph).static_order() if name in by_name]
 
 
 def _sort_key(step: ServiceStep) -> tuple[bool, bool]:

@@ -294,13 +294,9 @@ class Orchestrator(StoreLoop):
             return plan_removed(tasks)
         if names := owner_names(service, tasks):
             self._owners[service_id] = names
-        # The end is found first, so that it is not missed if it passes while the plan is made.
-        end = next_wait_end(view, service, timestamp(self.clock.now()))
         plan = await self._plan_tasks(service, tasks, NONE_OMITTED)
         if service_id not in self._owners:
             self._keep_progress(UpdateProgress(service), plan)
-        if end is not None and (plan.wake_at_s is None or end.timestamp() < plan.wake_at_s):
-            return replace(plan, wake_at_s=end.timestamp())
         return plan
 
     def _keep_progress(self, progress: UpdateProgress, plan: Plan) -> bool:
@@ -333,10 +329,12 @@ class Orchestrator(StoreLoop):
             omitted=omitted,
         )
         slot_count = max(service.spec.replicas - omitted.total, service.spec.completions)
-        if max(len(tasks), slot_count) <= LARGE_SERVICE_TASKS:
-            return plan()
         # The function is pure, and is given immutable objects and private copies, so any thread may run it.
-        return await asyncio.to_thread(plan)
+        made = plan() if max(len(tasks), slot_count) <= LARGE_SERVICE_TASKS else await asyncio.to_thread(plan)
+        end = next_wait_end(view, service, timestamp(now_s)) if waiting else None
+        if end is not None and (made.wake_at_s is None or end.timestamp() < made.wake_at_s):
+            return replace(made, wake_at_s=end.timestamp())
+        return made
 
     def _plan_slots(self, service_id: str, slots: Iterable[int | str]) -> Plan | None:
         """Returns the plan for only these slots of a service that matched its spec when it was last planned, or

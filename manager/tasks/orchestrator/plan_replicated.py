@@ -44,7 +44,7 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     if missing < 0:
         for slot in _to_remove(alive, -missing):
             slot.remove()
-    elif missing > 0:
+    elif missing > 0 and not _scale_up_waits(planning, list(slots.values())):
         _fill(planning, slots, missing)
     alive = [slot for slot in slots.values() if slot.alive]
     for slot in alive:
@@ -61,6 +61,14 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     if is_active(service) and status is None and not missing and not is_limited:
         return replace(plan, slot_states=slot_states(planning, slots.values()))
     return plan
+
+
+def _scale_up_waits(planning: PlanContext, slots: Sequence[PlannedSlot]) -> bool:
+    """Returns whether added replicas wait, because they would get a spec whose update waits for other services.
+    A slot that has lost its task is filled at once.
+    """
+    is_held = bool(planning.update_waits_for) and not planning.waits_for and not planning.paused
+    return is_held and all(slot.alive for slot in slots) and any(slot.is_dirty() for slot in slots)
 
 
 def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None:

@@ -408,6 +408,10 @@ def _missed_deadline(
     first = next(waiting, None)
     if not deadline_ns or first is None or planning.update_waits_for:
         return None
+    if rollback.is_going_back(planning.service) and planning.service.spec.pyswarm.depends_on:
+        has_begun = any(_made_by_update(planning, task) for slot in slots for task in slot.tasks)
+        if not has_begun:
+            return None  # so far the rollback has only waited for its dependencies
     begun = (rollback.started_at(planning.service), planning.service.dependencies_met)
     # Times from an earlier leader may seem long ago by this leader's clock, so each leader allows the whole
     # deadline.

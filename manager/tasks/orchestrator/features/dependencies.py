@@ -6,7 +6,8 @@
   again, for example when it gets other dependencies, is started after a stop, or is a job that runs again. A
   recovery gates it too, but only for some of its dependencies (``recovery_order.py``).
 - An update of a service that is not gated still waits while a job that the service depends on runs again, because
-  that job often prepares the update. A rollback does not wait.
+  that job often prepares the update. A rollback does not wait for a job. ``changed_dependencies.py`` has the
+  wait for a dependency that is being updated too.
 - ``started`` asks only that containers have started. Their tasks are still awaited until they run, because only
   then do they get traffic. But a task may need the waiting service to become healthy or to listen. So this extra
   wait ends at most ``MAX_EXTRA_WAIT`` after the first container has started or crashed. It also ends at the third
@@ -31,9 +32,9 @@ _CRASH_LOOP = 3
 
 def watches_dependencies(service: Service) -> bool:
     """Returns whether the service has to be planned again when a service that it depends on changes: its tasks
-    still wait for their dependencies, or it is being updated and depends on a job's completion.
+    still wait for their dependencies, or it is being updated or rolled back.
     """
-    return is_gated(service) or (is_active(service) and any(_awaited_jobs(service)))
+    return is_gated(service) or is_active(service)
 
 
 def waits_for(service: Service, find: Find, now: datetime) -> str:
@@ -69,7 +70,7 @@ def next_extra_wait_end(service: Service, find: Find, now: datetime) -> datetime
     ends = []
     for dependency in service.spec.pyswarm.depends_on:
         if (found := find(dependency.service)) is not None:
-            end = _extra_wait_end(dependency, *found)
+            end = extra_wait_end(dependency, *found)
             if end is not None and end > now:
                 ends.append(end)
     return min(ends, default=None)
@@ -108,14 +109,14 @@ def describe_unmet(dependency: Dependency, service: Service, tasks: Sequence[Tas
     reached, wanted = _count(dependency, service, tasks)
     if reached >= wanted:
         return ""
-    end = _extra_wait_end(dependency, service, tasks)
+    end = extra_wait_end(dependency, service, tasks)
     is_extra_wait = dependency.condition == "started" or reached + len(_unplaced_slots(tasks)) >= wanted
     if is_extra_wait and end is not None and now >= end:
         return ""
     return f"{name} to be {dependency.condition} ({reached} of {wanted} tasks)"
 
 
-def _extra_wait_end(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> datetime | None:
+def extra_wait_end(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> datetime | None:
     """Returns when the wait for more than the dependency asks is over, or None if that wait has not begun."""
     if dependency.condition == "started":
         begun = [task for task in tasks if task.is_wanted and task.status.has_process]

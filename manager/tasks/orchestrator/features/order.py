@@ -6,12 +6,13 @@ again, and then the next planners get their turn.
 1. ``sidecar.py`` replaces the tasks of a sidecar whose owner's task is gone.
 2. ``version_order.py`` rolls the service back if a dependency has gone back to its earlier secrets.
 3. ``recovery_order.py`` renews the tasks of a service that a recovery has gated.
-4. ``stopped.py`` stops the tasks of a stopped service.
-5. ``dependencies.py`` opens the gate of a service whose dependencies are met.
-6. ``domain_port.py`` gives the running tasks the port to which the HTTPS proxy sends requests.
-7. The planner for the service's mode plans its slots (``../plan.py``).
+4. ``exchanged_addresses.py`` stops a task whose fixed address another service waits for.
+5. ``stopped.py`` stops the tasks of a stopped service.
+6. ``dependencies.py`` opens the gate of a service whose dependencies are met.
+7. ``domain_port.py`` gives the running tasks the port to which the HTTPS proxy sends requests.
+8. The planner for the service's mode plans its slots (``../plan.py``).
 
-The first three read other services from the store, in ``plan_from_other_services``. The others need only the
+The first four read other services from the store, in ``plan_from_other_services``. The others need only the
 service's own tasks, so ``plan_service`` may run in a thread.
 """
 
@@ -26,8 +27,9 @@ from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
-from pyswarm.manager.tasks.orchestrator.features import dependencies
+from pyswarm.manager.tasks.orchestrator.features import changed_dependencies, dependencies
 from pyswarm.manager.tasks.orchestrator.features.domain_port import plan_domain_port
+from pyswarm.manager.tasks.orchestrator.features.exchanged_addresses import address_release_steps
 from pyswarm.manager.tasks.orchestrator.features.recovery_order import renewal_steps, waits_for_recovery
 from pyswarm.manager.tasks.orchestrator.features.sidecar import owner_names, plan_sidecar
 from pyswarm.manager.tasks.orchestrator.features.stopped import plan_stopped
@@ -54,6 +56,8 @@ def plan_from_other_services(view: View, service: Service, tasks: Sequence[Task]
         return Plan((Step(service, (act.RollBack(facts),)),))
     if waits_after_recovery(service) and (renewals := renewal_steps(view, service, now)):
         return Plan(tuple(renewals))
+    if releases := address_release_steps(view, service, tasks):
+        return Plan(releases, now.timestamp())
     return None
 
 
@@ -64,12 +68,18 @@ def awaited_services(view: View, service: Service, now: datetime) -> str | Cause
     if waits_after_recovery(service):
         return waits_for_recovery(view, service, now)
     waiting = dependencies.waits_for(service, partial(_with_tasks, view, service), now)
-    return waiting if waiting or is_gated(service) else waits_for_versions(view, service)
+    if waiting:
+        return waiting
+    for_versions = "" if is_gated(service) else waits_for_versions(view, service)
+    return for_versions or changed_dependencies.waits_for_changes(view, service, now)
 
 
 def next_wait_end(view: View, service: Service, now: datetime) -> datetime | None:
     """Returns the next time at which the service stops waiting for a dependency although nothing changes."""
-    return dependencies.next_extra_wait_end(service, partial(_with_tasks, view, service), now)
+    ends = list(changed_dependencies.wait_ends(view, service, now))
+    if end := dependencies.next_extra_wait_end(service, partial(_with_tasks, view, service), now):
+        ends.append(end)
+    return min(ends, default=None)
 
 
 def _with_tasks(view: View, dependent: Service, name: str) -> tuple[Service, Sequence[Task]] | None:

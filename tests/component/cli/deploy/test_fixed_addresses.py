@@ -300,11 +300,10 @@ def test_an_unneeded_address_of_a_standalone_container_gets_a_notice(world: Worl
 @pytest.mark.parametrize(
     "dns", [at("172.29.0.9"), at("172.29.0.9", dns="172.29.0.9"), at("172.29.0.8", depends_on=["app"])]
 )
-def test_an_unneeded_address_that_cannot_be_handed_over_gets_a_notice(world: World, dns: Any) -> None:
+def test_services_exchange_their_addresses_in_one_deployment(world: World, dns: Any) -> None:
     up(world, pool(), app=at("172.29.0.9"), dns=at(FIXED))
-    assert f"in use by {DNS}" in up(world, pool(), app=at(FIXED), dns=dns)
+    assert "in use" not in up(world, pool(), app=at(FIXED), dns=dns)
     assert serving_count(world) == 2
-    run(world, "compose up -d")
     assert (address_of(world, APP), address_of(world, DNS)) == (FIXED, dns["networks"]["default"]["ipv4_address"])
 
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pyswarm.cli.deploy.stack.order import in_order
+from pyswarm.cli.deploy.stack.order import in_order, releases
 
 
 def spec(name: str, port: int = 0, after: str = "") -> dict[str, Any]:
@@ -49,3 +49,23 @@ def test_a_service_on_a_shared_network_comes_after_the_private_services() -> Non
     app, worker = on("proxy", "app"), on("shop_default", "worker", after="app")
     db, setup = on("shop_default", "db", after="setup"), on("shop_default", "setup")
     assert names(app, worker, db, setup) == ["setup", "db", "app", "worker"]
+
+
+def test_one_of_two_services_that_exchange_claims_releases_its_claim_first() -> None:
+    def claiming(name: str, number: int) -> dict[str, Any]:
+        return {
+            **spec(name, 8000 + number),
+            "Labels": {"pyswarm.domain": f"{name}.test,{number}.test"},
+            "TaskTemplate": {"Networks": [{"Target": "net", "IPv4Address": f"10.0.0.{number}"}]},
+        }
+
+    present = {"blue": {"Spec": claiming("blue", 1)}, "green": {"Spec": claiming("green", 2)}}
+    assert releases([claiming("blue", 2), claiming("green", 1)], present) == [
+        {
+            **spec("green"),
+            "EndpointSpec": {"Ports": []},
+            "Labels": {"pyswarm.domain": "green.test"},
+            "TaskTemplate": {"Networks": [{"Target": "net"}]},
+        }
+    ]
+    assert releases([claiming("blue", 3), claiming("green", 1)], present) == []
