@@ -30,7 +30,7 @@ from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
 from pyswarm.manager.tasks.deployments.history import attempts, history_of
-from pyswarm.manager.tasks.deployments.rollback import find_target, plan_rollback, to_store
+from pyswarm.manager.tasks.deployments.rollback import find_target, plan_rollback, releasing_specs, to_store
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.projects import restore
@@ -101,6 +101,10 @@ class ProjectRollback(ControlHandlers):
             await step(method, file.name, partial(self._put_file, request.name, file))
         for name in _removed_first(plan):
             warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
+        for spec in releasing_specs(self._store.view, plan):
+            version = self._store.view.services.find(spec.name).version.index
+            release = partial(self._services.update, spec.name, version, spec, starts=False)
+            await step(calls.UPDATE_SERVICE.name, spec.name, release)
         for change in plan.services:
             view, name = self._store.view, change.wanted.name
             spec = to_store(view, change)
@@ -121,7 +125,7 @@ class ProjectRollback(ControlHandlers):
         await self._raft.read_barrier()
         view = self._store.view
         plan = plan_rollback(view, request.name, request.number, with_data=request.with_data)
-        specs = [to_store(view, step) for step in plan.services]
+        specs = [*releasing_specs(view, plan), *(to_store(view, step) for step in plan.services)]
         _require_files(view, plan)
         if refusal := await self._check.check(_removed_first(plan), plan.networks, specs):
             raise FailedPrecondition(f"cannot roll back {refusal.kind} {refusal.name}: {refusal.error}")

@@ -20,6 +20,7 @@ from graphlib import TopologicalSorter
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.docker.secret_versions import split_name, version_id
 from pyswarm.common.docker.secrets_configs import FileKind, file_uses
 from pyswarm.common.domains.labels import PROXY_PORTS, read_spec
@@ -124,6 +125,41 @@ def to_store(view: View, step: ServiceStep) -> ServiceSpec:
         task_template=replace(spec.task_template, force_update=template.force_update),
         pyswarm=replace(spec.pyswarm, image_rebuilt=extras.image_rebuilt or is_other_build),
     )
+
+
+def releasing_specs(view: View, plan: RollbackPlan) -> list[ServiceSpec]:
+    """Returns the specs to store before the plan's steps, so that a rollback can undo an exchange of ports,
+    domains or fixed addresses. Each is a service's present spec, without what an earlier step takes from it.
+    """
+    found = []
+    taken: set[str] = set()
+    for step in plan.services:
+        service = None if step.is_created else view.services.by_name(step.wanted.name)
+        needed = (_claims(step.present) - _claims(step.wanted)) & taken
+        if service is not None and (spec := _without(service.spec, needed)) != service.spec:
+            found.append(spec)
+        taken |= _claims(step.wanted) - _claims(step.present)
+    return found
+
+
+def _without(spec: ServiceSpec, claims: set[str]) -> ServiceSpec:
+    """Returns the spec without the ports and fixed addresses in ``claims``, and without its domains if ``claims``
+    has one of them or a port of the proxy.
+    """
+    if (endpoint := spec.endpoint_spec) is not None:
+        ports = tuple(port for port in endpoint.ports if f"{port.published_port}/{port.protocol}" not in claims)
+        spec = replace(spec, endpoint_spec=replace(endpoint, ports=ports))
+    template = spec.task_template
+    networks = tuple(replace(n, ipv4_address="") if n.ipv4_address in claims else n for n in template.networks)
+    container = template.container_spec
+    if claims & {*map(str, read_spec(spec).domains), *(f"{port}/tcp" for port in PROXY_PORTS)}:
+        spec = replace(spec, labels=_without_domains(spec.labels))
+        container = replace(container, labels=_without_domains(container.labels))
+    return replace(spec, task_template=replace(template, networks=networks, container_spec=container))
+
+
+def _without_domains(labels: Mapping[str, str]) -> dict[str, str]:
+    return {key: value for key, value in labels.items() if not f"{key}.".startswith(f"{DOMAIN_LABEL}.")}
 
 
 def find_target(history: Sequence[Deployment], project: str, number: int) -> Deployment:

@@ -317,3 +317,19 @@ async def test_a_lock_lasts_while_its_command_runs(swarm: ComposeSwarm, monkeypa
                 ends.update(each.expires_at for each in swarm.store.view.project_locks.values())
         await asyncio.to_thread(stack.close)
     assert await call(swarm, "POST", f"{LOCK}?token=other") == (200, {"Holder": ""})
+
+
+async def test_a_rollback_undoes_an_exchange_of_ports_and_domains(swarm: ComposeSwarm) -> None:
+    def claiming(number: int) -> dict[str, Any]:
+        labels = {"pyswarm.domain": f"{number}.test", "pyswarm.domain.port": "80"}
+        return service(ports=[f"{number}:80"], labels=labels)
+
+    def claims_of(name: str) -> tuple[int, str]:
+        endpoint = swarm.service(name).endpoint
+        return endpoint.ports[0].published_port, endpoint.domains[0].name
+
+    await up(swarm, {"blue": claiming(8081), "green": claiming(8082)})
+    await up(swarm, {"blue": claiming(8082), "green": claiming(8081)})
+    assert (claims_of("blue"), claims_of("green")) == ((8082, "8082.test"), (8081, "8081.test"))
+    await roll_back(swarm)
+    assert (claims_of("blue"), claims_of("green")) == ((8081, "8081.test"), (8082, "8082.test"))
