@@ -65,6 +65,8 @@ class TaskCause(_ReportedCause):
     DISCONNECTED = "disconnected"
     #: The container's process has ended, and the engine has not reported that.
     EXIT_UNREPORTED = "exit-unreported"
+    #: A step on the task's node, such as the stop of its container, takes too long. The node keeps trying.
+    STEP_HANGS = "step-hangs"
     NON_ZERO_EXIT = "non-zero-exit"
     UNHEALTHY = "unhealthy"
     OUT_OF_MEMORY = "out-of-memory"

@@ -29,6 +29,8 @@ from pyswarm.common.types import Network, RegistryAuth, Task, TaskStatus
 log = get_logger("agent")
 
 SCHEMA_VERSION = 1
+#: The time after which a write that has not returned counts as failing.
+WRITE_LIMIT_S = 15.0
 _RETRY_S = 1.0
 _FULL_BELOW_BYTES = 1024 * 1024
 #: Releases 0.3 to 0.9 have stored each encrypted network with this prefix.
@@ -91,7 +93,7 @@ class TaskDB:
     """
 
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self.path = path
         self._connection: sqlite3.Connection | None = None
         #: Whether the file could only be read. Each ``write`` then tries to open it for writing.
         self.is_read_only = False
@@ -103,7 +105,7 @@ class TaskDB:
         try:
             return self._open_or_read()
         except sqlite3.OperationalError as exc:
-            raise FailedPrecondition(f"cannot open the task database {self._path}: {exc}") from exc
+            raise FailedPrecondition(f"cannot open the task database {self.path}: {exc}") from exc
         except (sqlite3.DatabaseError, msgspec.DecodeError, UnicodeDecodeError) as exc:
             self.close()
             aside = self._move_aside()
@@ -123,8 +125,8 @@ class TaskDB:
         return contents
 
     def _connect(self) -> sqlite3.Connection:
-        self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        connection = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        connection = sqlite3.connect(self.path, isolation_level=None, check_same_thread=False)
         self._connection = connection
         connection.execute("PRAGMA journal_mode=WAL")
         connection.execute("PRAGMA synchronous=FULL")
@@ -140,10 +142,10 @@ class TaskDB:
         index file. An immutable connection needs neither file, but would miss the changes in a log that a killed
         agent has left.
         """
-        if not strict_path.exists(self._path):
+        if not strict_path.exists(self.path):
             return DatabaseContents()
-        has_log = strict_path.exists(self._path.with_name(f"{self._path.name}-wal"))
-        uri = self._path.absolute().as_uri() + ("" if has_log else "?immutable=1")
+        has_log = strict_path.exists(self.path.with_name(f"{self.path.name}-wal"))
+        uri = self.path.absolute().as_uri() + ("" if has_log else "?immutable=1")
         with closing(sqlite3.connect(uri, uri=True)) as connection:
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
             return _contents(connection) if _check(connection) else DatabaseContents()
@@ -153,18 +155,18 @@ class TaskDB:
         then often says no more than "disk I/O error".
         """
         with suppress(OSError):
-            disk = os.statvfs(strict_path.nearest_existing(self._path.parent))
+            disk = os.statvfs(strict_path.nearest_existing(self.path.parent))
             if disk.f_bavail * disk.f_frsize < _FULL_BELOW_BYTES or (disk.f_files and not disk.f_favail):
-                return f"the file system of {self._path.parent} is full"
-        return f"{self._path}: {error}"
+                return f"the file system of {self.path.parent} is full"
+        return f"{self.path}: {error}"
 
     def _move_aside(self) -> Path:
         number = 1
-        while strict_path.exists(aside := self._path.with_name(f"{self._path.name}.damaged-{number}")):
+        while strict_path.exists(aside := self.path.with_name(f"{self.path.name}.damaged-{number}")):
             number += 1
-        self._path.rename(aside)
+        self.path.rename(aside)
         for suffix in ("-wal", "-shm"):
-            self._path.with_name(self._path.name + suffix).unlink(missing_ok=True)
+            self.path.with_name(self.path.name + suffix).unlink(missing_ok=True)
         return aside
 
     def write(self, changes: Sequence[Change]) -> None:
@@ -260,7 +262,7 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
 
 class TaskJournal:
     """Queues changes to the task database from the event loop, and writes them in order and in batches in its own
-    thread. A failed write is retried.
+    thread. A failed write is retried, and a write that hangs counts as failing until it returns.
 
     ``error`` says why changes cannot be written at the moment, or is empty. ``on_error`` is called when ``error``
     changes.
@@ -326,7 +328,7 @@ class TaskJournal:
             # The changes leave the queue only once they are written. Writing them twice does no harm.
             batch = list(self._queue)
             try:
-                await asyncio.get_running_loop().run_in_executor(self._executor, self._db.write, batch)
+                await self._write(batch)
             except (sqlite3.Error, OSError) as exc:
                 await self._report(disk_error(self._db.explain(exc)))
                 await self._clock.sleep(_RETRY_S)
@@ -338,6 +340,17 @@ class TaskJournal:
                 del self._queue[: len(batch)]
                 self._written += len(batch)
                 await self._report("")
+
+    async def _write(self, batch: Sequence[Change]) -> None:
+        """Writes changes to the database, and reports an error while that takes longer than ``WRITE_LIMIT_S``."""
+        writing = asyncio.get_running_loop().run_in_executor(self._executor, self._db.write, batch)
+        try:
+            await asyncio.wait([writing], timeout=WRITE_LIMIT_S)
+            if not writing.done():
+                await self._report(disk_error(f"a write to {self._db.path} has hung for over {WRITE_LIMIT_S:g} s"))
+            await writing
+        finally:
+            writing.cancel()
 
     async def _report(self, error: str) -> None:
         """Records the result of a write in ``self.error``, and wakes the callers that wait for writes. An empty

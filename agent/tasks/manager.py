@@ -23,6 +23,7 @@ from pyswarm.agent.tasks.driver import TaskDriver
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.observer import ContainerObserver
 from pyswarm.agent.tasks.sidecars import NetworkState, network_state
+from pyswarm.agent.tasks.step_timer import StepTimer, limit_of
 from pyswarm.agent.tasks.steps import ContainerSteps
 from pyswarm.agent.tasks.transitions import UNHEALTHY, Situation, StepKind, TaskStep
 from pyswarm.agent.tasks.watches.all import Watches
@@ -58,7 +59,10 @@ class TaskManager(TaskDriver):
         self.image_volumes = ImageVolumes(context.engine, context.clock, record.task, record.status.image_volumes)
         self._watches: Watches = Watches(self, context, self.image_volumes)
         self._observer: ContainerObserver = ContainerObserver(self, context, self._watches, self.image_volumes)
-        self._steps = ContainerSteps(self, context, self._observer, self.image_volumes, self._watches.disk)
+        self._timer = StepTimer(context.clock, self._hang_changed)
+        self._steps = ContainerSteps(
+            self, context, self._observer, self.image_volumes, self._watches.disk, self._timer
+        )
         self._has_died = False
         self._is_started_by_others = False
         self._awaits_attach = record.task.spec.pyswarm.await_attach
@@ -82,6 +86,7 @@ class TaskManager(TaskDriver):
             await self._run_steps()
         finally:
             self._watches.health.close()
+            self._timer.end()
             if self._exit_watch is not None:
                 self._exit_watch.cancel()
             # After an exception, the next run begins as after a restart of the agent.
@@ -111,10 +116,9 @@ class TaskManager(TaskDriver):
                 self._context.journal.save(DropTask(self.task.id))
                 self._context.on_forgotten(self.task.id)
                 return
-            if step.kind is StepKind.WAIT:
-                await self._wait()
-            elif step.kind is StepKind.DEFER:
-                await self._defer()
+            if step.kind in (StepKind.WAIT, StepKind.DEFER):
+                self._timer.end()
+                await (self._wait() if step.kind is StepKind.WAIT else self._defer())
             else:
                 await self._guarded(step, self._steps.take(step))
 
@@ -179,10 +183,13 @@ class TaskManager(TaskDriver):
         if the work is to inspect or kill the container.
 
         An error that is not retryable fails the task if the step is PREPARE or START. After any other error, the
-        method backs off and returns, so that the loop retries.
+        method backs off and returns, so that the loop retries. Work that takes too long is reported.
         """
+        limit = limit_of(step.kind if step is not None else None, self.task)
+        self._timer.begin(limit)
         try:
             await work
+            self._timer.succeeded(limit)
             self._retry.reset()
             self._logged_error = ""
             return
@@ -190,11 +197,13 @@ class TaskManager(TaskDriver):
             if not exc.retryable and step is not None and step.kind in (StepKind.PREPARE, StepKind.START):
                 await self._fail(exc)
                 return
+            self._timer.failed(str(exc))
             # An absent engine is logged once, not for every task.
             reason = self._logged_error if isinstance(exc, EngineUnavailable) else str(exc)
         except Exception as exc:  # noqa: BLE001 - the task fails or waits, and reports why
             FAILURES.report("agent.task", exc, FailedObject("task", self.task.id))
             reason = f"internal error of the agent: {exc!r}"
+            self._timer.failed(reason)
             if step is not None and step.kind in (StepKind.PREPARE, StepKind.START):
                 await self._fail(EngineError(reason))
                 return
@@ -204,6 +213,12 @@ class TaskManager(TaskDriver):
             self._logged_error = reason
             log.warning("task waits", task=self.task.id, state=self.state.value, reason=reason)
         await self._steps.unless_ended(self._back_off())
+
+    def _hang_changed(self) -> None:
+        if self._timer.hang:
+            log.warning("a step of a task hangs", task=self.task.id, reason=self._timer.hang)
+        if not self.state.ended:
+            self.report_again()
 
     async def _back_off(self) -> None:
         """Waits for the next delay of the backoff, and then until the engine is available."""
@@ -316,7 +331,7 @@ class TaskManager(TaskDriver):
     def _reported_status(self) -> TaskStatus:
         traits, listening = self._observer.traits, self._watches.listening
         return msgspec.structs.replace(
-            self.record.status,
+            transitions.hanging(self.record.status, self._timer.hang),
             image_port=self.image_port,
             traits=traits and msgspec.structs.replace(traits, open_ports=listening.open_ports),
             has_listened=listening.has_listened,

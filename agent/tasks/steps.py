@@ -20,6 +20,7 @@ from pyswarm.agent.tasks.driver import TaskDriver
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.observer import ContainerObserver
 from pyswarm.agent.tasks.sidecars import NetworkState
+from pyswarm.agent.tasks.step_timer import StepTimer
 from pyswarm.agent.tasks.traits import traits_of
 from pyswarm.agent.tasks.transitions import UNHEALTHY, StepKind, TaskStep
 from pyswarm.agent.tasks.watches.disk_limit import EVICTION_GRACE_S, DiskLimit
@@ -44,12 +45,14 @@ class ContainerSteps:
         observer: ContainerObserver,
         image_volumes: ImageVolumes,
         disk: DiskLimit,
+        timer: StepTimer,
     ) -> None:
         self._driver = driver
         self._context = context
         self._observer = observer
         self._image_volumes = image_volumes
         self._disk = disk
+        self._timer = timer
         #: Whether the agent's own request to start the container is under way.
         self.is_starting = False
         #: Whether a prune has taken the container or one of its networks, so that the task is prepared again.
@@ -75,7 +78,7 @@ class ContainerSteps:
                 if step.state is TaskState.STARTING:
                     # The state is stored before the start, so that a restarted agent does not start the container
                     # a second time.
-                    await self._context.journal.durable(mark)
+                    await self.unless_ended(self._context.journal.durable(mark), is_unstarted=True)
             case StepKind.PREPARE:
                 await self._recreate_if_pruned(self._prepare())
             case StepKind.START:
@@ -90,9 +93,10 @@ class ContainerSteps:
                 await self._context.files.remove(self._task)
                 self.is_removed = True
 
-    async def unless_ended(self, work: Awaitable[object]) -> bool:
-        """Awaits ``work``, but cancels it if the task is told to end before it has reached STARTING, or while
-        it is prepared again after a prune. Returns whether the work has finished.
+    async def unless_ended(self, work: Awaitable[object], *, is_unstarted: bool = False) -> bool:
+        """Awaits ``work``, but cancels it if the task is told to end before it has reached STARTING, while it is
+        prepared again after a prune, or if the caller knows that its container ``is_unstarted``. Returns whether
+        the work has finished.
         """
         working = asyncio.ensure_future(work)
         try:
@@ -102,7 +106,7 @@ class ContainerSteps:
                     working.result()
                     return True
                 self._driver.changed.clear()
-                unstarted = self.is_pruned or self._status.state.rank < TaskState.STARTING.rank
+                unstarted = is_unstarted or self.is_pruned or self._status.state.rank < TaskState.STARTING.rank
                 if unstarted and self._driver.must_end:
                     return False
         finally:
@@ -136,11 +140,13 @@ class ContainerSteps:
         task, context = self._task, self._context
         context.networks.use(task)
         providing = asyncio.ensure_future(context.images.provide(task, self._note))
-        if not await self.unless_ended(providing):
-            return
+        with self._timer.paused():
+            if not await self.unless_ended(providing):
+                return
         if self._network is NetworkState.PENDING:
             self._driver.set_status(transitions.awaiting_network(self._status, task.spec.pyswarm.network_service))
-            await self.unless_ended(context.shared_networks.until_decided(task))
+            with self._timer.paused():
+                await self.unless_ended(context.shared_networks.until_decided(task))
         if self._network is not NetworkState.UP:
             return
         container = await create_container(context, task, providing.result(), self._image_volumes)
@@ -217,7 +223,7 @@ class ContainerSteps:
                 # task by now.
                 await self._context.engine.cut_off(container.name)
             await self._context.networks.prepare_stop(self._task, container)
-            await self._context.shared_networks.end_sidecars(self._task.id)
+            await self._end_sidecars()
             if self._task.stop_grace_ns == 0:
                 # Engines send the stop signal first, even without a grace period.
                 await self._context.engine.kill(container.name, signal.SIGKILL)
@@ -241,13 +247,18 @@ class ContainerSteps:
         """Stops a container that exceeds its disk limit, with a short grace period, and fails its task."""
         if (container := await self._observer.inspect()) is not None:
             await self._context.networks.prepare_stop(self._task, container)
-            await self._context.shared_networks.end_sidecars(self._task.id)
+            await self._end_sidecars()
             await self._context.engine.stop(container.name, min(EVICTION_GRACE_S, self._task.spec.stop_grace_s))
         await self._image_volumes.scan(container)
         disk = self._disk
         self._driver.set_status(
             transitions.evicted(self._status, disk.exceeded_bytes, disk.limit_bytes, self._driver.now())
         )
+
+    async def _end_sidecars(self) -> None:
+        # The sidecars have grace periods and limits of their own.
+        with self._timer.paused():
+            await self._context.shared_networks.end_sidecars(self._task.id)
 
     def _enter(self, state: TaskState, container: ContainerInfo | None = None) -> int:
         return self._driver.set_status(transitions.entered(self._status, state, self._driver.now(), container))

@@ -367,6 +367,16 @@ def exited(status: TaskStatus, now: datetime) -> TaskStatus:
     return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
 
 
+def hanging(status: TaskStatus, hang: str) -> TaskStatus:
+    """Returns the status with ``hang``, which says what a step of the task waits for, added to its error. The
+    status is unchanged if ``hang`` is empty or the task has ended.
+    """
+    if not hang or status.state.ended:
+        return status
+    error = f"{status.err}; {hang}" if status.err else hang
+    return msgspec.structs.replace(status, err=error, causes=(*status.causes, TaskCause.STEP_HANGS))
+
+
 def has_exited(status: TaskStatus) -> bool:
     """Returns whether ``exited`` has marked the status."""
     return TaskCause.EXIT_UNREPORTED in status.causes

@@ -149,6 +149,11 @@ class TaskStatus(Object, frozen=True):
         return self.state is TaskState.RUNNING and TaskCause.PAUSED in self.causes
 
     @property
+    def is_stuck(self) -> bool:
+        """Whether the task's node has reported that a step of the task hangs."""
+        return TaskCause.STEP_HANGS in self.causes and not self.state.ended
+
+    @property
     def can_serve(self) -> bool:
         """Whether the task's container runs, is healthy and is not paused."""
         return self.state is TaskState.RUNNING and not (self.unhealthy or self.is_paused)

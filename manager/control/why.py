@@ -79,7 +79,8 @@ class WhyControl(ControlHandlers):
             await slices.pause()
             newest = tasks[-1]
             own = why_slot(service, tasks, view.nodes.get, now)
-            if waits(newest):
+            # A task that cannot be stopped may be the reason why its successor finds no room.
+            if waits(newest) and (own is None or own.task_id == newest.id):
                 if len(found) < MAX_EXPLAINED:
                     snapshot = snapshot or await take_snapshot(self._store.view, view, slices)
                     own = _diagnosis_of_waiting(why_task(newest, snapshot), own, last_failures(tasks))

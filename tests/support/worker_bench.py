@@ -59,7 +59,7 @@ class WorkerBench:
         self.routes: tuple[HostRoute, ...] = ()
         self._tasks = TaskGroupOwner("test")
         self._writing = TaskGroupOwner("test")
-        self._journal = TaskJournal(TaskDB(folder / DATABASE), self.clock, self._writing)
+        self.journal = TaskJournal(TaskDB(folder / DATABASE), self.clock, self._writing)
         metrics = AgentMetrics(self.collectors)
         self.logs = LogFeed(engine, self.clock)
         self.task_use = TaskUseRecord(engine, folder / TASK_VOLUMES)
@@ -68,7 +68,7 @@ class WorkerBench:
             engine=engine,
             images=SwarmImages(engine.image_store, self.clock, lambda: NOBODY, lambda _: [], folder),
             overlay=overlay,
-            journal=self._journal,
+            journal=self.journal,
             clock=self.clock,
             tasks=self._tasks,
             metrics=metrics,
@@ -93,13 +93,13 @@ class WorkerBench:
         )
 
     async def start(self) -> None:
-        self.worker.load(await self._journal.open())
+        self.worker.load(await self.journal.open())
         self._tasks.spawn(self.health.run(), "engine")
 
     async def stop(self) -> None:
         await self._tasks.stop()
         await self._writing.stop()
-        await self._journal.close()
+        await self.journal.close()
 
     def state(self, task: Task) -> S | None:
         status = self.worker.statuses.get(task.id)

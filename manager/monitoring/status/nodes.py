@@ -139,7 +139,7 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
 
 
 def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPlan | None) -> Problem | None:
-    """Returns the problem of a node that is down or whose Docker does not work.
+    """Returns the problem of a node that is down, or whose Docker or disk does not work.
 
     Returns None for any other node, and for a drained worker that is down and whose data no task needs.
     ``stranded`` are the volumes with data that are out of reach on the node. ``plan`` says what can continue
@@ -147,10 +147,7 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     """
     name, status = node.display_name, node.status
     if node.description.engine_error and not status.is_away:
-        remedy = f"Start Docker on {name} with 'systemctl start docker', or see 'journalctl -u docker' there."
-        title, cause = f"Docker does not work on node {name}", "The node's daemon cannot use its engine."
-        since = status.since if status.engineless else None
-        return _problem(node, "", title, cause, remedy, detail=node.description.engine_error, since=since)
+        return _engine_or_disk_problem(node)
     is_manager, is_drained = node.spec.role is NodeRole.MANAGER, node.spec.availability is NodeAvailability.DRAIN
     has_data = any(is_needed(view, volume) for volume in stranded)
     if status.state is not NodeState.DOWN or (is_drained and not is_manager and not has_data):
@@ -188,6 +185,24 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
         since=since,
         severity=Severity.WARNING if is_down_on_purpose(node, has_data=has_data) else Severity.ERROR,
     )
+
+
+def _engine_or_disk_problem(node: Node) -> Problem:
+    """Returns the problem of a node that reports to the leader, but cannot use its engine or write to its disk."""
+    name = node.display_name
+    if node.description.engine_cause is NodeCause.DISK_NOT_WRITABLE:
+        title = f"The disk of node {name} is not writable"
+        cause = "The node cannot store its tasks, so it gets no new tasks."
+        remedy = (
+            f"Free up space on the disk, or repair the disk: 'dmesg' on {name} shows its errors. "
+            "To run the waiting tasks elsewhere meanwhile, drain the node."
+        )
+    else:
+        title, cause = f"Docker does not work on node {name}", "The node's daemon cannot use its engine."
+        # A start would have no effect on an engine that hangs.
+        remedy = f"Restart Docker on {name} with 'systemctl restart docker', or see 'journalctl -u docker' there."
+    since = node.status.since if node.status.engineless else None
+    return _problem(node, "", title, cause, remedy, detail=node.description.engine_error, since=since)
 
 
 def _advice_if_gone(

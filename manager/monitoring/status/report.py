@@ -68,6 +68,7 @@ from pyswarm.manager.monitoring.status.damage import damage_problems, history_pr
 from pyswarm.manager.monitoring.status.domains import certificate_problems, request_problems
 from pyswarm.manager.monitoring.status.drills import drill_problems
 from pyswarm.manager.monitoring.status.elections import repeated_elections
+from pyswarm.manager.monitoring.status.hanging_steps import hanging_steps
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.ignored_limits import ignored_limits
 from pyswarm.manager.monitoring.status.missing_images import missing_images
@@ -372,9 +373,12 @@ class _RootCauses:
         self._tunnels: dict[str, str] = {}
         self._stranded: dict[tuple[str, int], str] = {}
         self._full: dict[tuple[str, int], str] = {}
+        #: The problem of each slot in which a step of a task hangs, by the service's ID and the slot's key.
+        self._stuck: dict[tuple[str, int | str], str] = {}
         checklist: _Checklist = {
             Check.LEADER: lambda: self._leader_problems(facts),
             Check.NODES: lambda: self._node_problems(facts),
+            Check.HANGING_STEPS: self._hanging_step_problems,
             Check.NETWORKS: lambda: self._network_problems(host_network_problems(view, facts.host_networks)),
             Check.TUNNELS: lambda: self._network_problems(tunnel_problems(view, facts.failed_paths)),
             Check.SYNCHRONOUS_STANDBYS: lambda: self._synchronous_problems(facts),
@@ -422,6 +426,11 @@ class _RootCauses:
         self._outages[node_id] = problem_id
         for volume in stranded:
             self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
+
+    def _hanging_step_problems(self) -> Iterator[Problem]:
+        for tasks, problem in hanging_steps(self._view):
+            self._stuck |= {(task.service_id, task.slot_key): problem.id for task in tasks}
+            yield problem
 
     def _network_problems(self, found: Iterable[tuple[Iterable[str], Problem]]) -> Iterator[Problem]:
         for ends, problem in found:
@@ -477,6 +486,8 @@ class _RootCauses:
         task = trouble.task
         slot = (task.service_id, task.slot)
         if root := self._stranded.get(slot) or self._outages.get(task.node_id):
+            return root
+        if root := self._stuck.get((task.service_id, task.slot_key)):
             return root
         if trouble.symptom is Symptom.UNPLACED:
             return fitting

@@ -24,11 +24,15 @@ def why_slot(
     service: Service, tasks: Sequence[Task], node_of: Callable[[str], Node | None], now: datetime
 ) -> TaskDiagnosis | None:
     """Returns a diagnosis of why the newest task of a slot is not running, or is paused. ``tasks`` are tasks of
-    that slot, oldest first; the earlier ones supply the failed attempts.
+    that slot, oldest first; the earlier ones supply the failed attempts. A step that hangs, also of an earlier
+    task, comes before every other cause.
 
     Returns None if the newest task runs and is not paused, and for a job's slot that has completed. Also returns
     None if the task was told to stop, unless it has ended and the orchestrator has decided not to restart it.
     """
+    for task in tasks:
+        if task.status.is_stuck:
+            return _diagnosis(task, task.status.err, what=f"stuck{_on(node_of(task.node_id))}")
     newest = tasks[-1]
     status, node = newest.status, node_of(newest.node_id)
     if service.spec.mode.is_job and any(task.status.state is TaskState.COMPLETE for task in tasks):
