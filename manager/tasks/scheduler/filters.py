@@ -3,10 +3,12 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
+from pyswarm.common.nodes.disk_error import DISK_NOT_WRITABLE
 from pyswarm.common.nodes.engine_support import EngineNeeds, lacks_memory_cgroup, refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.types import Node, NodeAvailability, NodeState
@@ -25,10 +27,13 @@ class Filter(ABC):
     """One condition that a node must meet to run tasks with the given requirements.
 
     ``changes_with_load`` says that a node which has met the condition may fail it once the node has more tasks.
+    ``selects_nodes`` says that the condition chooses the nodes that the task is meant for. Any other condition
+    names an obstacle on such a node, which is what the user has to mend.
     """
 
     name = ""
     changes_with_load = False
+    selects_nodes = False
 
     def __init__(self, requirements: TaskRequirements) -> None:
         self.requirements = requirements
@@ -58,6 +63,18 @@ class ReadyFilter(Filter):
 
     def explain(self, nodes: int) -> str:
         return f"{count(nodes)} not available for new tasks"
+
+
+class DiskFilter(Filter):
+    """Rejects the nodes that cannot store their tasks, because their disk is full, read-only or hangs."""
+
+    name = "disk"
+
+    def check(self, load: NodeLoad) -> bool:
+        return load.node.description.engine_cause is not NodeCause.DISK_NOT_WRITABLE
+
+    def explain(self, nodes: int) -> str:
+        return f"{DISK_NOT_WRITABLE} on {count(nodes)}"
 
 
 class EngineFilter(Filter):
@@ -196,6 +213,7 @@ class ConstraintFilter(Filter):
     """Accepts the nodes that meet the task's placement constraints."""
 
     name = "constraints"
+    selects_nodes = True
 
     def __init__(self, requirements: TaskRequirements) -> None:
         super().__init__(requirements)
@@ -216,6 +234,7 @@ class PlatformFilter(Filter):
     """Accepts the nodes whose operating system and architecture can run the task's image."""
 
     name = "platform"
+    selects_nodes = True
 
     @property
     def applies(self) -> bool:
@@ -275,6 +294,7 @@ class VolumesFilter(Filter):
     """
 
     name = "volumes"
+    selects_nodes = True
 
     @property
     def applies(self) -> bool:
@@ -442,6 +462,7 @@ class NodeFilters:
     def __init__(self, requirements: TaskRequirements, policy: Policy) -> None:
         every: tuple[Filter, ...] = (
             ReadyFilter(requirements),
+            DiskFilter(requirements),
             EngineFilter(requirements),
             ResourceFilter(requirements),
             PluginFilter(requirements),

@@ -14,7 +14,7 @@ from pyswarm.common.nodes.engine_support import ignores_memory_limit
 from pyswarm.common.types import Node, Service, Task
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.resources.volume_records.groups import Group, next_task, slot_count
-from pyswarm.manager.tasks.scheduler.filters import EngineFilter, Filter, NodeFilters, ReadyFilter
+from pyswarm.manager.tasks.scheduler.filters import DiskFilter, EngineFilter, Filter, NodeFilters, ReadyFilter
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 
@@ -63,7 +63,9 @@ class GroupFilters:
         """Returns the service whose requirements a filter checks. Returns None if the filter is for all services
         that must share the node, such as the filter for their total resources or for the node's readiness.
         """
-        return None if isinstance(condition, ReadyFilter | EngineFilter) else self._owners.get(condition)
+        return (
+            None if isinstance(condition, ReadyFilter | DiskFilter | EngineFilter) else self._owners.get(condition)
+        )
 
 
 def wanted_tasks(group: Group) -> list[Task]:

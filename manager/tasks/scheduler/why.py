@@ -18,6 +18,7 @@ from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.tasks.scheduler.filters import (
     AgentFilter,
     ConstraintFilter,
+    DiskFilter,
     DrbdFilter,
     EncryptionFilter,
     EngineFilter,
@@ -39,7 +40,7 @@ from pyswarm.manager.tasks.scheduler.filters import (
     VolumesFilter,
     VolumeSpaceFilter,
     count,
-    explain,
+    no_suitable_node,
 )
 from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
@@ -83,8 +84,8 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     found = _ruled_out(NodeFilters(snapshot.requirements_of(task, nodes), snapshot.policy), loads)
     if found is None:
         return _diagnosis(task, _SOON)
-    counts = {condition: len(rejected) for condition, rejected in found.items()}
-    text = snapshot.data_reason(task) or explain(counts)
+    causes = [condition.explain(len(rejected)) for condition, rejected in found.items()]
+    text = snapshot.data_reason(task) or no_suitable_node(causes)
     advice = snapshot.volumes.advice(task, snapshot.cluster.find)
     rejections = []
     for condition, rejected in found.items():
@@ -126,15 +127,20 @@ def _reserved(condition: ResourceFilter) -> str:
 def _ruled_out(
     filters: NodeFilters | GroupFilters, loads: Iterable[NodeLoad]
 ) -> dict[Filter, list[NodeLoad]] | None:
-    """Returns the nodes that each filter rules out, the filter with the most nodes first; None if any node
-    passes.
+    """Returns the nodes that each filter rules out, or None if any node passes. The filters that name an
+    obstacle come before those that select nodes, and then the filter with the most nodes comes first.
+
+    A node that the task is not meant for counts for the filter that says so, because mending anything else on that
+    node would not help.
     """
+    selecting = [condition for condition in filters.in_order if condition.selects_nodes]
     found: dict[Filter, list[NodeLoad]] = {condition: [] for condition in filters.in_order}
     for load in loads:
         if (failed := filters.failed(load)) is None:
             return None
-        found[failed].append(load)
-    return dict(sorted((entry for entry in found.items() if entry[1]), key=lambda entry: -len(entry[1])))
+        found[next((condition for condition in selecting if not condition.check(load)), failed)].append(load)
+    rejecting = (entry for entry in found.items() if entry[1])
+    return dict(sorted(rejecting, key=lambda entry: (entry[0].selects_nodes, -len(entry[1]))))
 
 
 def _diagnosis(task: Task, text: str) -> TaskDiagnosis:
@@ -191,7 +197,7 @@ def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapsho
     return "they take tasks again once the managers hear from them"
 
 
-def _engine_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
+def _reported_error_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     return f"{_name(nodes[0].node)}: {nodes[0].node.description.engine_error}"
 
 
@@ -404,7 +410,8 @@ def _list(texts: Sequence[str]) -> str:
 
 _HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], SchedulerSnapshot], str]] = {
     ReadyFilter: _ready_hint,
-    EngineFilter: _engine_hint,
+    DiskFilter: _reported_error_hint,
+    EngineFilter: _reported_error_hint,
     ResourceFilter: _resource_hint,
     PluginFilter: _plugin_hint,
     AgentFilter: _agent_hint,

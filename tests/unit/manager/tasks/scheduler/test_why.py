@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.types import (
     ContainerSpec,
     DiscreteGenericResource,
@@ -230,3 +231,14 @@ def test_a_task_that_the_user_does_not_see_is_not_named_as_the_holder_of_a_port(
     holder = replace(task("running"), id="other", service_id="other", node_id="n", ports=ports)
     why = why_task(replace(task(), ports=ports), SchedulerSnapshot(ClusterLoad([host], [holder]), visible=()))
     assert [rejection.hint for rejection in why.rejections] == ["another stack has 80/tcp on h1"]
+
+
+def test_the_obstacle_on_the_node_that_the_task_is_meant_for_comes_first() -> None:
+    broken = node("h3", engine_error="disk not writable: read-only", engine_cause=NodeCause.DISK_NOT_WRITABLE)
+    pinned = task(placement=Placement(constraints=("node.hostname==h3",)))
+    why = ask(pinned, node("h1"), node("h2"), broken, node("h4", availability="drain"))
+    assert why.text == (
+        "no suitable node (disk not writable on 1 node; scheduling constraints not satisfied on 3 nodes)"
+    )
+    assert [rejection.filter for rejection in why.rejections] == ["disk", "constraints"]
+    assert why.rejections[0].hint == "h3: disk not writable: read-only"
