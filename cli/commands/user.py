@@ -23,16 +23,21 @@ _COLUMNS = {
     "Stacks": "STACKS",
     "Allowed": "ALLOWED",
     "Domains": "DOMAINS",
+    "Secrets": "SECRETS",
+    "Configs": "CONFIGS",
     "VolumeAllowance": "VOLUME ALLOWANCE",
     "CreatedAt": "CREATED",
     "ExpiresAt": "CERTIFICATE EXPIRES",
 }
+#: The columns that are shown only if a user has such a grant.
+_GRANTS = ("Domains", "Secrets", "Configs")
 _ROLE = (
     "viewer: read-only; operator: also changes services, networks, secrets, configs; admin: everything, as root"
 )
 _STACK = "Limit the user to this stack (repeatable)"
 _ALLOW = "Allow an operator's services a host feature, such as bind; 'exec' allows service exec"
 _DOMAIN = "Allow a limited operator's services this NAME, or all below *.NAME (repeatable)"
+_EXTERNAL = "Allow a limited operator's services this external"
 _ALLOWANCE = click.option(
     "--volume-allowance", metavar="BYTES", help="Total size of the volumes of a limited user's stacks [10G]"
 )
@@ -45,6 +50,8 @@ _FOLDER = click.option("-o", "--output", metavar="DIRECTORY", help="Where to wri
 @click.option("--stack", multiple=True, callback=comma_separated, metavar="STACK", help=_STACK)
 @click.option("--allow", multiple=True, callback=comma_separated, metavar="NAME", help=_ALLOW)
 @click.option("--domain", multiple=True, callback=comma_separated, metavar="PATTERN", help=_DOMAIN)
+@click.option("--secret", multiple=True, callback=comma_separated, metavar="SECRET", help=f"{_EXTERNAL} secret")
+@click.option("--config", multiple=True, callback=comma_separated, metavar="CONFIG", help=f"{_EXTERNAL} config")
 @_ALLOWANCE
 @_FOLDER
 @pass_client
@@ -55,6 +62,8 @@ def create(
     stack: tuple[str, ...],
     allow: tuple[str, ...],
     domain: tuple[str, ...],
+    secret: tuple[str, ...],
+    config: tuple[str, ...],
     volume_allowance: str | None,
     output: str | None,
 ) -> None:
@@ -64,8 +73,7 @@ def create(
     """
     folder = _create_directory(output or name)
     body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow, **_allowance(volume_allowance)}
-    if domains := [text for text in domain if text]:
-        body["Domains"] = domains
+    body |= _lists(Domains=domain, Secrets=secret, Configs=config)
     _save(client, client.post("/pyswarm/users/create", body), folder)
 
 
@@ -76,6 +84,12 @@ def create(
 @click.option("--allow", multiple=True, callback=comma_separated, metavar="NAME", help=f"{_ALLOW}; '' for none")
 @click.option(
     "--domain", multiple=True, callback=comma_separated, metavar="PATTERN", help=f"{_DOMAIN}; '' for none"
+)
+@click.option(
+    "--secret", multiple=True, callback=comma_separated, metavar="SECRET", help=f"{_EXTERNAL} secret; '' for none"
+)
+@click.option(
+    "--config", multiple=True, callback=comma_separated, metavar="CONFIG", help=f"{_EXTERNAL} config; '' for none"
 )
 @_ALLOWANCE
 @click.option("--renew", is_flag=True, help="Write a new certificate and revoke the old one")
@@ -88,6 +102,8 @@ def update(
     stack: tuple[str, ...],
     allow: tuple[str, ...],
     domain: tuple[str, ...],
+    secret: tuple[str, ...],
+    config: tuple[str, ...],
     volume_allowance: str | None,
     renew: bool,
     output: str | None,
@@ -95,9 +111,7 @@ def update(
     """Change a user's permissions, or renew the certificate."""
     body: dict[str, Any] = {"Role": role} if role is not None else {}
     body |= _allowance(volume_allowance)
-    for field, given in (("Stacks", stack), ("Allowed", allow), ("Domains", domain)):
-        if given:
-            body[field] = [text for text in given if text]
+    body |= _lists(Stacks=stack, Allowed=allow, Domains=domain, Secrets=secret, Configs=config)
     path = f"/pyswarm/users/{quote(name, safe='')}/update"
     if renew:
         folder = _create_directory(output or name)
@@ -105,6 +119,11 @@ def update(
     else:
         client.post(path, body)
         emit(name)
+
+
+def _lists(**options: tuple[str, ...]) -> dict[str, list[str]]:
+    """Returns the values of the repeatable options that were given, by their fields. ``''`` empties a list."""
+    return {field: [text for text in given if text] for field, given in options.items() if given}
 
 
 def _allowance(text: str | None) -> dict[str, int]:
@@ -132,14 +151,14 @@ def print_users(users: Sequence[Any], form: str | None = None) -> None:
             "Role": user["Role"],
             "Stacks": ",".join(user["Stacks"]),
             "Allowed": ",".join(user["Allowed"]),
-            "Domains": ",".join(user.get("Domains") or ()),
+            **{field: ",".join(user.get(field) or ()) for field in _GRANTS},
             "VolumeAllowance": human_bytes(user["VolumeAllowanceBytes"]) if "VolumeAllowanceBytes" in user else "",
             "CreatedAt": ago(user["CreatedAt"], now),
             "ExpiresAt": "revoked" if user.get("Revoked") else f"{parse_time(user['ExpiresAt']):%Y-%m-%d}",
         }
         for user in users
     ]
-    hidden = {"VolumeAllowance"} if any(row["Domains"] for row in rows) else {"VolumeAllowance", "Domains"}
+    hidden = {"VolumeAllowance", *(field for field in _GRANTS if not any(row[field] for row in rows))}
     list_rows(rows, _COLUMNS, form, [column for column in _COLUMNS if column not in hidden])
 
 

@@ -1,8 +1,9 @@
 """People and programs that may use the API over TCP, each with a certificate of its own."""
 
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.base import EPOCH, Object, Since
 
 #: From the least rights to the most. Operators change, for example, services, networks, secrets and configs.
 #: Admins change everything.
@@ -29,6 +30,10 @@ class User(Object, frozen=True):
     #: For a user with ``stacks``: the domain names that the user's services may have; ``*.NAME`` stands for all
     #: below NAME.
     domains: tuple[str, ...] = ()
+    #: For a user with ``stacks``: the names of the secrets and configs from outside these stacks that the user may
+    #: give to services.
+    secrets: Annotated[tuple[str, ...], Since(10)] = ()
+    configs: Annotated[tuple[str, ...], Since(10)] = ()
 
 
 class UserCertificate(Object, frozen=True):

@@ -24,6 +24,8 @@ class _Rights(msgspec.Struct, rename="pascal"):
     allowed: tuple[str, ...] | None = None
     volume_allowance_bytes: int | None = None
     domains: tuple[str, ...] | None = None
+    secrets: tuple[str, ...] | None = None
+    configs: tuple[str, ...] | None = None
 
 
 async def listing(request: web.Request) -> web.Response:
@@ -90,6 +92,7 @@ def _shown(user: User) -> dict[str, Any]:
         "Stacks": user.stacks,
         "Allowed": user.allowed,
         **({"VolumeAllowanceBytes": user.volume_allowance_bytes, "Domains": user.domains} if user.stacks else {}),
+        **({"Secrets": user.secrets, "Configs": user.configs} if user.secrets or user.configs else {}),
         "CreatedAt": user.created_at,
         "ExpiresAt": user.expires_at,
         "Revoked": not user.certificate,

@@ -10,10 +10,11 @@ from typing import cast
 
 from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Node, Object, RegistryAuth, Service
+from pyswarm.common.types import Node, Object, RegistryAuth, Service, User
 from pyswarm.manager.access.audit import AuditTrail
 from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.access.users import UserActions, callers_view, may_use_logins, require_caller
+from pyswarm.manager.access.users.external_files import as_seen_by, with_external_files
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Stored, View
 from pyswarm.manager.consensus.state.statuses import status_of
@@ -42,6 +43,7 @@ _FIND: Mapping[str, Callable[[View, str], Object]] = {
     "secret_versions": lambda view, ref: history_of(view, "secret", ref),
     "config_versions": lambda view, ref: history_of(view, "config", ref),
 }
+_FILES = ("secret", "config")
 
 
 class Reads(ControlHandlers):
@@ -86,7 +88,8 @@ class Reads(ControlHandlers):
         await wait_until_readable(self._store, self._raft, request.stale)
         if kind not in _FIND:
             raise InvalidArgument(f'there are no objects of kind "{kind}"')
-        return object_reply(self._shown(_FIND[kind](callers_view(self._store.view), request.ref)))
+        view = with_external_files(self._store.view) if kind in _FILES else callers_view(self._store.view)
+        return object_reply(self._shown(_FIND[kind](view, request.ref), caller))
 
     @handles(calls.LIST, local=lambda request: request.stale)
     async def list(self, request: pb.ListRequest, _context: HandlerContext) -> pb.ListReply:
@@ -98,24 +101,26 @@ class Reads(ControlHandlers):
         """
         kind = request.kind
         wanted = decode_filters(request.filters)
-        require_caller(self._store.view, ORIGIN.get())
+        caller = require_caller(self._store.view, ORIGIN.get())
         if kind == "audit":
             return pb.ListReply(objects=await self._trail.read(wanted))
         if kind in self._in_cluster:
             return list_reply(self._in_cluster[kind]())
         await wait_until_readable(self._store, self._raft, request.stale)
-        view = callers_view(self._store.view)
+        # A filter must not tell the labels of a file of which the caller may know only the name.
+        lists_external = kind in _FILES and "label" not in wanted
+        view = with_external_files(self._store.view) if lists_external else callers_view(self._store.view)
         counted = kind == "service_status"
         found = filters.select(view, "service" if counted else kind, wanted)
 
         def encode(obj: Stored) -> bytes:
-            return encoded(status_of(view, cast(Service, obj)) if counted else self._shown(obj))
+            return encoded(status_of(view, cast(Service, obj)) if counted else self._shown(obj, caller))
 
         objects, rest = page(found, request.after, encode)
         return pb.ListReply(objects=objects, next=rest)
 
-    def _shown(self, obj: Object) -> Object:
-        return self._nodes.shown(obj) if isinstance(obj, Node) else obj
+    def _shown(self, obj: Object, caller: User | None) -> Object:
+        return self._nodes.shown(obj) if isinstance(obj, Node) else as_seen_by(caller, obj, self._store.view)
 
 
 async def wait_until_readable(store: Store, raft: RaftLeadership, stale: bool) -> None:

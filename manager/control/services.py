@@ -25,6 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.domains import require_own_domains
+from pyswarm.manager.access.users.external_files import with_external_files
 from pyswarm.manager.access.users.volumes import require_no_adoption
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
@@ -313,7 +314,7 @@ class ServiceChanges:
         def build(tx: Transaction) -> Service:
             service = callers_view(tx.view).services.find(ref)
             require_version(service, version)
-            spec = change(callers_view(tx.view, service), service)
+            spec = change(with_external_files(tx.view, service), service)
             require_free_names(tx.view, spec, service.spec)
             require_no_sidecar_gains_network(tx.view, spec, service.spec)
             ensure_ingress(tx, spec, ingress_id)
@@ -435,7 +436,7 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
             f"service {spec.name} already exists"
         )
     require_allowed_by_policy(tx.view, spec)
-    visible = callers_view(tx.view)
+    visible = with_external_files(tx.view)
     cluster_checks.require_dependencies(visible, spec)
     ensure_ingress(tx, spec, new.ingress_id)
     stored = stored_spec(visible, with_newest(visible, spec))

@@ -23,6 +23,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.manager.access.users import callers_view, check_object, require_caller, require_owner
+from pyswarm.manager.access.users.external_files import with_external_files
 from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import file_versions, missing_files
@@ -118,7 +119,7 @@ class TrialDeployment:
         """Creates or updates a service, and returns it."""
         tx = self._tx
         present = callers_view(tx.view).services.by_name(spec.name)
-        visible = callers_view(tx.view, present)
+        visible = with_external_files(tx.view, present)
         spec = self._with_new_files(visible, with_newest(visible, spec))
         if present is None:
             service = add_service(tx, spec, NewService(new_id(), new_id(), tx.now, GivenAuth()))

@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _WHO = "component/proto/test_who_may_what.py"
 _REGISTRIES = "component/manager/access/test_registries.py"
+_EXTERNAL = "component/manager/access/users/test_external_files.py"
 _RIGHTS = "unit/manager/access/users/test_user_rights.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -14,6 +15,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "    if not path:\n",
         "    if False:\n",
         f"{_WHO}::test_a_request_whose_sender_is_unknown_gets_no_rights",
+    ),
+    safeguard(
+        "external-config-shown",
+        "a limited user does not read a config that an admin has given to the user's service",
+        "as_seen_by",
+        " or may_use(user, obj, view):",
+        " or True:",
+        f"{_EXTERNAL}::test_without_a_grant_only_the_name_of_a_used_file_is_shown",
+    ),
+    safeguard(
+        "grant-covers-confined-stacks",
+        "a granted name gives no access to the secret of another limited operator",
+        "can_be_granted",
+        "stack_of(file, view) not in confined_stacks(view)",
+        "True",
+        f"{_EXTERNAL}::test_a_grant_does_not_cover_the_secret_of_another_operator",
     ),
     safeguard(
         "engine-for-all-users",

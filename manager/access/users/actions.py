@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
+from pyswarm.common.docker.object_names import check_file_name
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
@@ -25,6 +26,7 @@ T = TypeVar("T")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]*")
 MAX_NAME_CHARS = 63
 MAX_STACKS = 100
+MAX_GRANTED_FILES = 100
 USER_LIFE = timedelta(days=365)
 #: How long a certificate of the API's server is valid. Managers ask for a new certificate long before that.
 SERVER_LIFE = timedelta(days=7)
@@ -84,6 +86,8 @@ class UserActions:
                 stacks=wanted.stacks,
                 allowed=wanted.allowed,
                 domains=parse_patterns(wanted.domains),
+                secrets=wanted.secrets,
+                configs=wanted.configs,
                 volume_allowance_bytes=wanted.volume_allowance_bytes,
             )
             certificate = b""
@@ -196,6 +200,10 @@ def check_user(user: User) -> None:
         raise InvalidArgument(
             "only users who are limited to stacks are limited to domains: give --stack, or --domain ''"
         )
+    if len(granted := (*user.secrets, *user.configs)) > MAX_GRANTED_FILES:
+        raise InvalidArgument(f"a user may be granted at most {MAX_GRANTED_FILES} secrets and configs")
+    for name in granted:
+        check_file_name(name)
     if not 0 <= user.volume_allowance_bytes < 2**63:
         raise InvalidArgument("a user's allowance for volumes must be 0 or more bytes")
     for name in user.allowed:

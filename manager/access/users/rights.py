@@ -5,7 +5,8 @@
 - An operator may, for example, change services, networks, secrets and configs, and back up and restore volumes. An
   operator who is limited to certain stacks may do that only within those stacks.
 - For an option that gives access to the host, an operator needs a permission in ``User.allowed``.
-- A limited operator may not give tasks a secret, config, network or volume of another stack.
+- A limited operator may not give tasks a secret, config, network or volume of another stack. An admin can grant
+  single secrets and configs (``external_files``).
 - An operator may still scale a service that has more than the operator could give it. The operator may not change
   its tasks, expose more of its ports, update the secrets and configs whose new versions it gets automatically, or
   start processes in it.
@@ -19,7 +20,7 @@ from collections.abc import Iterator
 
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path
-from pyswarm.common.docker.secret_versions import file_of
+from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import NotFound, PermissionDenied
@@ -41,7 +42,8 @@ from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.policy import WORDS, permissions_of
 from pyswarm.manager.access.users.allowance import needs_more_space, require_allowance
 from pyswarm.manager.access.users.confined_stacks import is_named_for_stack
-from pyswarm.manager.access.users.grants import permission_grant
+from pyswarm.manager.access.users.external_files import can_be_granted, may_use
+from pyswarm.manager.access.users.grants import file_grant, permission_grant
 from pyswarm.manager.access.users.patterns import reads_labels
 from pyswarm.manager.access.users.visibility import owns, sees, stacks_in_words, view_for
 from pyswarm.manager.access.users.volumes import require_own_volumes
@@ -335,7 +337,8 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
     )
     for name, what in sorted(needed.items()):
         _require_permission(user, name, what)
-    if what := next(_objects_of_other_stacks(user, template, view), ""):
+    _require_usable_files(user, template, view)
+    if what := next(_networks_of_other_stacks(user, template, view), ""):
         raise PermissionDenied(
             f"user {user.name} may not use {what}: it does not belong to {stacks_in_words(user)}"
         )
@@ -399,17 +402,19 @@ def _permissions_for_remote_access(spec: TaskSpec) -> dict[str, str]:
     return {}
 
 
-def _objects_of_other_stacks(user: User, spec: TaskSpec, view: View) -> Iterator[str]:
-    """Yields a description of each secret, config and network in the task spec that the user does not see.
-
-    An admin may have given a service such objects of other stacks. Its tasks then read those stacks' secrets, or
-    reach their services.
+def _require_usable_files(user: User, spec: TaskSpec, view: View) -> None:
+    """Raises PermissionDenied if the task spec has a secret or config that the user may not use. An admin may have
+    given it to the service, whose tasks could reveal it.
     """
-    for use in file_uses(spec.container_spec):
-        file = file_object(view, use.kind, use.id)
-        if file is not None and not sees(user, file, view):
-            yield f"{use.kind} {use.name}"
-    yield from _networks_of_other_stacks(user, spec, view)
+    files = (file_object(view, use.kind, use.id) for use in file_uses(spec.container_spec))
+    refused = [file for file in files if file is not None and not may_use(user, file, view)]
+    if not refused:
+        return
+    needed = [(key_of(file)[0], split_name(file.spec.name)[0]) for file in refused]
+    message = f"user {user.name} may not use {' '.join(needed[0])}: it does not belong to {stacks_in_words(user)}"
+    if all(can_be_granted(file, view) for file in refused):
+        message += f"; {file_grant(user, needed)} by an admin allows it"
+    raise PermissionDenied(message)
 
 
 def _networks_of_other_stacks(user: User, spec: TaskSpec, view: View) -> Iterator[str]:

@@ -7,7 +7,7 @@ stacks do not exist.
 - A host's path can have the data of several stacks. A limited user sees it only if the user has all of those
   stacks.
 - A request that updates a service's spec also sees what the service refers to already, as an admin may have given
-  it an object of another stack.
+  it an object of another stack. The module ``external_files`` has the rules for such secrets and configs.
 - The handler of a request that a limited user may send should resolve names and IDs in ``callers_view``. It needs
   the whole state for what stacks share, such as the names, ports and addresses that are taken.
 """
@@ -90,7 +90,12 @@ def callers_view(view: View, service: Service | None = None) -> View:
     return view_for(require_caller(view, ORIGIN.get()), view, service)
 
 
-def view_for(user: User | None, view: View, service: Service | None = None) -> View:
+def view_for(
+    user: User | None,
+    view: View,
+    service: Service | None = None,
+    is_also_visible: Callable[[Stored], bool] = lambda _obj: False,
+) -> View:
     """Returns the part of ``view``, the swarm's state, that ``user`` may see. If ``service`` is given, the result
     also has the objects that its current and previous spec refer to.
     """
@@ -98,7 +103,9 @@ def view_for(user: User | None, view: View, service: Service | None = None) -> V
         return view
     specs = (service.spec, service.previous_spec) if service is not None else ()
     given = {object_id for spec in specs if spec is not None for object_id in _referred_to(spec, view)}
-    return _LimitedView(view, lambda obj: file_of(obj.id) in given or sees(user, obj, view))
+    return _LimitedView(
+        view, lambda obj: file_of(obj.id) in given or sees(user, obj, view) or is_also_visible(obj)
+    )
 
 
 def whole_view(view: View) -> View:

@@ -177,6 +177,13 @@ def test_the_encoding_of_a_shown_recovery_key_has_not_changed() -> None:
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
 
 
+def test_the_encoding_of_granted_secrets_and_configs_has_not_changed() -> None:
+    cluster = Cluster(id="c1", access=Access(users=(User(name="ann", secrets=("key",), configs=("conf",)),)))
+    golden = (GOLDEN / "granted_files_v10.hex").read_text().strip()
+    assert is_encoded_as(entry.encode_object(cluster), golden)
+    assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
+
+
 def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None:
     secret = Secret(id="s.2", spec=SecretSpec(name="tok@2", data=b"x"), number=2, deployed_digest=b"\x01\x02")
     golden = (GOLDEN / "secret_digest_v3.hex").read_text().strip()
