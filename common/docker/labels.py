@@ -34,6 +34,9 @@ RESTORE_LABEL = "com.pyswarm.restore"
 MOVE_LABEL = "com.pyswarm.move"
 #: On each service that ``compose up`` has made, with the project's name.
 PROJECT_LABEL = "pyswarm.compose.project"
+#: On a service that ``compose up`` has taken over from a stack: the restart condition that it had there, and keeps
+#: while its file names none.
+KEPT_RESTART_LABEL = "pyswarm.compose.kept-restart"
 #: On a service, as ``true`` or ``false``: whether the tasks of its stack reach its starting tasks while it has no
 #: healthy task. The default is true for a service of a Compose project.
 REACH_STARTING_LABEL = "pyswarm.network.reach-starting"

@@ -74,6 +74,7 @@ from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.manager.tasks.orchestrator.features.stopped import started
+from pyswarm.manager.tasks.orchestrator.meaning import only_takes_over
 from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
@@ -503,13 +504,16 @@ def _next_run(service: Service, spec: ServiceSpec, now: datetime, is_rollback: b
 
     A job that has a schedule before or after the update gets an extra run only if the update is forced. Any other
     job runs again after each update. The exception is an update that ``compose up`` makes by itself, which only
-    removes the constraint that kept the job on one host, or names the job's host paths in a label.
+    removes the constraint that kept the job on one host, names the job's host paths in a label, or takes the job
+    over from a stack.
     """
     is_forced = not is_rollback and spec.task_template.force_update > service.spec.task_template.force_update
     if (scheduled := updated_status(service, spec, now, is_forced=is_forced)) is not None:
         return scheduled
     former = service.job_status or JobStatus()
     if only_unpins(spec, service.spec):
+        return former
+    if only_takes_over(spec, service.spec):
         return former
     return next_iteration(former, now)
 

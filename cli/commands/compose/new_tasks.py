@@ -170,6 +170,7 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
     """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.current.networks import known_networks
+    from pyswarm.cli.deploy.current.ownership import kept_restarts
     from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.planning.plan import Choices, Planner
 
@@ -178,7 +179,7 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
         warn(None, [f"the last update of {name} was rolled back, so it runs the version before"])
         return
     project = moved_project(client, project)
-    translation = translate(project, known_networks(client, project))
+    translation = translate(project, known_networks(client, project), kept_restarts([service]))
     others = frozenset(spec["Name"] for spec in translation.stack.services) - {name}
     choices = Choices(left_out=others, resolve_image="never")
     if PULLED_LABEL in service["Spec"]["Labels"]:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -91,13 +92,15 @@ def selection_of(client: Client, project: "Project", options: dict[str, Any]) ->
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.composefile.convert.names import service_name
     from pyswarm.cli.deploy.current.networks import known_networks
+    from pyswarm.cli.deploy.current.ownership import kept_restarts
     from pyswarm.cli.deploy.planning.plan import Choices
     from pyswarm.cli.deploy.reporting.news import for_these_hosts
 
     from_variable = project.environment.get("COMPOSE_REMOVE_ORPHANS", "").lower() in ("1", "true")
     remove_orphans = options["remove_orphans"] or from_variable
     networks = known_networks(client, project, kept=_kept(project, options), remove_orphans=remove_orphans)
-    translation = for_these_hosts(client, translate(project, networks))
+    restarts = kept_restarts(listed(client, "services", project.name))
+    translation = for_these_hosts(client, translate(project, networks, restarts))
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
     forced = set(named if options["force_recreate"] else ())

@@ -11,6 +11,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.cli.specs.mode import MODES
+from pyswarm.common.docker.labels import KEPT_RESTART_LABEL
 
 #: The swarm's restart conditions for the values of ``restart``, which Compose also accepts as a ``condition``.
 _CONDITIONS = {"no": "none", "always": "any", "unless-stopped": "any"}
@@ -33,10 +34,11 @@ def awaited(project: Project) -> set[str]:
     }
 
 
-def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) -> Config:
+def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices, kept_restart: str = "") -> Config:
     """Returns a Compose service's ``deploy`` section in the form for a stack, without its resources. A service
     that has a ``pyswarm.schedule`` label or is among ``jobs`` gets the mode ``replicated-job`` or ``global-job``.
-    Raises InvalidValue.
+    ``kept_restart`` is the restart condition that the service has brought from a stack, and applies unless the
+    file names another. Raises InvalidValue.
     """
     given = service.get("deploy", {})
     found = picked(given, ("endpoint_mode", "labels", "replicas"))
@@ -56,7 +58,10 @@ def deploy(name: str, service: Config, jobs: Collection[str], notices: Notices) 
             notices.declare("job-update", name, key=key)
         else:
             found[key] = with_nanoseconds(config, "delay", "monitor")
-    if policy := _restart_policy(name, service, notices):
+    if kept_restart and not (given.get("restart_policy") or service.get("restart")):
+        found["restart_policy"] = {"condition": kept_restart}
+        found["labels"] = {**found.get("labels", {}), KEPT_RESTART_LABEL: kept_restart}
+    elif policy := _restart_policy(name, service, notices):
         found["restart_policy"] = policy
     found["placement"] = _placement(name, service, notices)
     return found

@@ -62,16 +62,22 @@ class Translation(NamedTuple):
         return notice_lines(self.findings)
 
 
-def translate(project: Project, known_networks: Mapping[str, SwarmNetwork] | None = None) -> Translation:
+def translate(
+    project: Project,
+    known_networks: Mapping[str, SwarmNetwork] | None = None,
+    kept_restarts: Mapping[str, str] | None = None,
+) -> Translation:
     """Translates a Compose project into a stack that does in a swarm, as far as possible, what the project does on
     one host. Raises CliError for an invalid value, and for a setting that a swarm can neither apply nor ignore.
 
     ``known_networks`` is what the swarm says about the project's networks. Without it, all count as new.
+    ``kept_restarts`` has the restart conditions that services have brought from a stack, by their names in the
+    swarm.
     """
     notices = Notices()
     try:
         check_keys(project.model, notices)
-        config = _config(project, notices)
+        config = _config(project, kept_restarts or {}, notices)
         add_addresses(project, config, known_networks or {}, notices)
         storage = add_mounts(project, config, notices)
         stack = stack_of(project.name, config)
@@ -92,7 +98,7 @@ def translate(project: Project, known_networks: Mapping[str, SwarmNetwork] | Non
     return Translation(stack, resolve_image, tuple(notices), needs(config), storage, tuple(ipv6_services))
 
 
-def _config(project: Project, notices: Notices) -> Config:
+def _config(project: Project, kept_restarts: Mapping[str, str], notices: Notices) -> Config:
     """Returns the Compose project as a dict in the form of a loaded stack file, with its services, networks,
     volumes, secrets and configs. The services have no mounts yet.
     """
@@ -101,7 +107,7 @@ def _config(project: Project, notices: Notices) -> Config:
     _check_names(project)
     jobs, linked = scheduling.awaited(project), networks.links(project, notices)
     config: Config = {
-        "services": {name: _service(project, name, jobs, linked, notices) for name in services},
+        "services": {name: _service(project, name, jobs, linked, kept_restarts, notices) for name in services},
         "networks": {
             key: networks.network(key, given, notices) for key, given in model.get("networks", {}).items()
         },
@@ -121,7 +127,14 @@ def _check_names(project: Project) -> None:
             raise InvalidValue(f"would be called {in_swarm}, as {owner} is: rename one of them", "services", name)
 
 
-def _service(project: Project, name: str, jobs: set[str], linked: networks.Links, notices: Notices) -> Config:
+def _service(
+    project: Project,
+    name: str,
+    jobs: set[str],
+    linked: networks.Links,
+    kept_restarts: Mapping[str, str],
+    notices: Notices,
+) -> Config:
     """Returns the Compose service ``name`` as a dict in the form of a service of a loaded stack file, still
     without its mounts.
 
@@ -132,7 +145,9 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     service = services[name]
     notices.declare_affecting(name, service)
     mode, owner = _network_mode(project, name, jobs, notices)
-    deploy = scheduling.deploy(name, service, jobs, notices)
+    deploy = scheduling.deploy(
+        name, service, jobs, notices, kept_restarts.get(service_name(project.name, name), "")
+    )
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
     deploy["labels"] |= update_labels(project, name, deploy)
     if project.moved_in is not None:

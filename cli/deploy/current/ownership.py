@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from pyswarm.common.docker.labels import ONE_OFF_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.labels import KEPT_RESTART_LABEL, ONE_OFF_LABEL, PROJECT_LABEL
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -17,6 +17,19 @@ def is_foreign(services: Mapping[str, Service], wanted: Collection[str] = ()) ->
     """
     others = {name for name, service in services.items() if PROJECT_LABEL not in service["Spec"]["Labels"]}
     return bool(others) and (others == services.keys() or not others.isdisjoint(wanted))
+
+
+def kept_restarts(services: Iterable[Service]) -> dict[str, str]:
+    """Returns, by name, the restart condition of each service that ``compose up`` takes over from a stack, or that
+    has kept its condition since. A stack restarts a task that exits with 0, and a project by default does not.
+    """
+    kept = {}
+    for spec in (service["Spec"] for service in services):
+        if PROJECT_LABEL not in spec["Labels"]:
+            kept[spec["Name"]] = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") or "any"
+        elif condition := spec["Labels"].get(KEPT_RESTART_LABEL):
+            kept[spec["Name"]] = condition
+    return kept
 
 
 def orphans(services: Mapping[str, Service], defined: Collection[str]) -> list[Service]:

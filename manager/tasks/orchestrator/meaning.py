@@ -1,18 +1,32 @@
 """Compares task specs by their effect on the container. Pure.
 
-Some clients write the default values into the specs that they send. That alone must not replace any task.
+Some clients write the default values into the specs that they send. That alone must not replace any task, and
+neither must the spellings in which a Compose project differs from a stack of the same file.
 """
 
+import posixpath
 from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.types import SECOND_NS, ContainerSpec, HealthConfig, Mount, RestartPolicy, TaskSpec
+from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.secrets_configs import file_keys
+from pyswarm.common.types import (
+    SECOND_NS,
+    ContainerSpec,
+    HealthConfig,
+    Mount,
+    RestartPolicy,
+    ServiceSpec,
+    TaskSpec,
+)
 from pyswarm.common.types.container import (
     AppArmor,
     BindOptions,
     Driver,
+    FileTarget,
     Privileges,
     Seccomp,
     SELinuxContext,
@@ -24,7 +38,7 @@ T = TypeVar("T")
 
 _RESTART: Final = RestartPolicy(condition="any", delay_ns=5 * SECOND_NS, max_attempts=0, window_ns=0)
 #: The fields in which most different specs differ. They are compared first, as an update compares each task.
-_TELLING: Final = ("image", "env", "args", "command", "labels", "secrets", "configs")
+_TELLING: Final = ("image", "env", "args", "command", "labels")
 _STOP_GRACE_NS: Final = 10 * SECOND_NS
 _PROPAGATION: Final = "rprivate"
 
@@ -34,7 +48,7 @@ def means_same(spec: TaskSpec, other: TaskSpec) -> bool:
     first, second = spec.container_spec, other.container_spec
     if spec.force_update != other.force_update or any(getattr(first, n) != getattr(second, n) for n in _TELLING):
         return False
-    return _normalized(spec) == _normalized(other)
+    return file_keys(first) == file_keys(second) and _normalized(spec) == _normalized(other)
 
 
 def _normalized(spec: TaskSpec) -> TaskSpec:
@@ -61,15 +75,21 @@ def _or(value: T | None, default: T) -> T:
 
 def _container(spec: ContainerSpec) -> ContainerSpec:
     """Returns the container spec in a normal form for comparing, in which an unset stop grace period, health
-    check, mount option or security profile equals its default.
+    check, mount option or security profile equals its default, and the paths of secrets and configs are absolute.
     """
     return replace(
         spec,
+        secrets=tuple(replace(ref, file=_in_folder(ref.file, SECRETS_FOLDER)) for ref in spec.secrets),
+        configs=tuple(replace(ref, file=_in_folder(ref.file, "/")) for ref in spec.configs),
         stop_grace_period_ns=_or(spec.stop_grace_period_ns, _STOP_GRACE_NS),
         healthcheck=_health(spec.healthcheck),
         mounts=tuple(_mount(mount) for mount in spec.mounts),
         privileges=_privileges(spec.privileges),
     )
+
+
+def _in_folder(file: FileTarget, folder: str) -> FileTarget:
+    return replace(file, name=posixpath.join(folder, file.name))
 
 
 def _privileges(given: Privileges) -> Privileges:
@@ -95,7 +115,10 @@ def _mount(mount: Mount) -> Mount:
     changed: dict[str, Any] = {"consistency": "" if mount.consistency == "default" else mount.consistency}
     if mount.type == "bind":
         bind = mount.bind_options or BindOptions()
-        changed["bind_options"] = replace(bind, propagation=bind.propagation or _PROPAGATION)
+        # Whether a missing directory is created makes no difference to a container that has mounted it.
+        changed["bind_options"] = replace(
+            bind, propagation=bind.propagation or _PROPAGATION, create_mountpoint=False
+        )
     elif mount.type == "tmpfs":
         changed["tmpfs_options"] = mount.tmpfs_options or TmpfsOptions()
     elif mount.type == "volume":
@@ -103,3 +126,11 @@ def _mount(mount: Mount) -> Mount:
         driver = volume.driver_config or Driver()
         changed["volume_options"] = replace(volume, driver_config=replace(driver, name=driver.name or "local"))
     return replace(mount, **changed)
+
+
+def only_takes_over(spec: ServiceSpec, present: ServiceSpec) -> bool:
+    """Returns whether an update only makes a stack's service a Compose project's service, or undoes that."""
+    if (PROJECT_LABEL in spec.labels) == (PROJECT_LABEL in present.labels):
+        return False
+    is_same_work = (spec.mode, spec.pyswarm.image_key) == (present.mode, present.pyswarm.image_key)
+    return is_same_work and means_same(spec.task_template, present.task_template)
