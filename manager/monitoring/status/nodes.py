@@ -193,10 +193,9 @@ def _engine_or_disk_problem(node: Node) -> Problem:
     if node.description.engine_cause is NodeCause.DISK_NOT_WRITABLE:
         title = f"The disk of node {name} is not writable"
         cause = "The node cannot store its tasks, so it gets no new tasks."
-        remedy = (
-            f"Free up space on the disk, or repair the disk: 'dmesg' on {name} shows its errors. "
-            "To run the waiting tasks elsewhere meanwhile, drain the node."
-        )
+        remedy = f"Free up space on the disk, or repair the disk: 'dmesg' on {name} shows its errors."
+        if node.spec.availability is not NodeAvailability.DRAIN:
+            remedy += " To run its tasks elsewhere meanwhile, drain the node."
     else:
         title, cause = f"Docker does not work on node {name}", "The node's daemon cannot use its engine."
         # A start would have no effect on an engine that hangs.
