@@ -37,6 +37,8 @@ from pyswarm.manager.consensus.raft.waiters import Barrier, HandOver, MemberChan
 
 log = get_logger("raft")
 
+#: How long a step may take before a manager that has no leadership to give up says that its disk hangs.
+_HANG_REPORT_S = 15.0
 _FULL_RETRY_S = 0.2
 #: How long callers wait for a disk that is full or hangs before they are told.
 _DISK_TIMEOUT_S = 2.0
@@ -252,20 +254,24 @@ class RaftNode:
         not hear of a newer leader. Reschedules itself.
 
         The disk counts as hanging after two intervals between these checks without a Raft step, and later while
-        the timeouts are lengthened. One interval proves nothing, as the whole process may have been paused. The
-        only member of a group keeps its leadership.
+        the timeouts are lengthened. One interval proves nothing, as the whole process may have been paused. A
+        follower, or the only member of a group, has no leadership to give up, and only reports a disk that has
+        hung for ``_HANG_REPORT_S``.
         """
         interval_s = self._config.quorum_timeout_s / 2
         self._checks_without_step = self._checks_without_step + 1 if core.steps == self._steps_seen else 0
         self._steps_seen = core.steps
         hangs = self._checks_without_step >= 2 + self.timeout_extension_s // interval_s
+        trouble = f"the disk of this manager hangs, with the raft log in {self._config.data_dir}"
         if hangs and self.is_leader and len(self.members) > 1:
             log.error(
                 "the disk is not responding; stepping down as leader until it does", folder=self._config.data_dir
             )
-            self._report_disk_trouble(
-                core, f"the disk of this manager hangs, with the raft log in {self._config.data_dir}"
-            )
+            self._report_disk_trouble(core, trouble)
+        elif self._checks_without_step * interval_s >= _HANG_REPORT_S and not self.trouble:
+            log.error("the disk is not responding", folder=self._config.data_dir)
+            self.trouble = trouble
+            self._shorten_timeouts()
         self._disk_watchdog = asyncio.get_running_loop().call_later(interval_s, self._watch_disk, core)
 
     def _report_disk_trouble(self, core: RaftCore, trouble: str) -> None:

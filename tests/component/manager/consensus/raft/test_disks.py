@@ -114,6 +114,24 @@ async def test_a_leader_whose_disk_hangs_gives_up_its_lead_when_another_is_elect
     assert [leads for name, leads, _ in cluster.leaderships if name == "a"] == [True, False]
 
 
+async def test_the_only_manager_says_that_its_disk_hangs(
+    cluster: RaftCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyswarm.manager.consensus.raft.node._HANG_REPORT_S", 1.5)
+    disk = HangingDisk(0.0)
+    only = await cluster.start("a", ["a"], disk)
+    try:
+        await eventually(lambda: only.is_leader)
+        await cluster.write(b"before")
+        disk.answers.clear()
+        with pytest.raises(OutcomeUnknown, match="the disk of this manager hangs"):
+            await only.propose(b"hangs", timeout_s=60.0)
+    finally:
+        disk.answers.set()
+    await eventually(lambda: not only.trouble)
+    await cluster.write(b"after")
+
+
 async def test_a_broken_disk_stops_the_node_and_says_so(tmp_path: Path) -> None:
     cluster = RaftCluster(tmp_path)
     disk = FaultyDisk()
