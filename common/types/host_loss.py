@@ -42,8 +42,8 @@ class VolumePlan(Object, frozen=True, omit_defaults=False):
     #: The copy has all that was written before this time. None for a copy that lacks nothing, for a cache, and if
     #: no copy can be used.
     copied_at: datetime | None = None
-    #: How many seconds of writes are lost: from ``copied_at`` until the host was last seen, or until now if it is
-    #: up.
+    #: How many seconds of writes are lost: from ``copied_at`` until now, unless the host is known to have stopped
+    #: writing earlier.
     loss_s: int = 0
     #: The restore or failover that is already replacing the volume.
     operation_id: str = ""

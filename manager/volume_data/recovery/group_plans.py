@@ -195,12 +195,13 @@ class GroupPlanner:
             return f"its backups are {'on nodes' if any(node_ids) else 'in stores'} that were removed"
         return f"it has no {'good ' if volume.uid in self._backups else ''}backup"
 
-    def plan(self, group: Group, seen_at: datetime) -> GroupPlan:
+    def plan(self, group: Group, written_until: datetime) -> GroupPlan:
         """Returns the plan for a group of volumes and service replicas that must be on one node: the backup or
         standby of each lost volume, and either the new node or the obstacle. Room on the new node is reserved for
         the group.
 
-        ``seen_at`` is when the lost node was last known to run. The loss of writes is counted until then.
+        ``written_until`` is the last moment at which the lost node may have written. The loss is counted until
+        then.
         """
         lost = self.lost_of(group)
         # A standby can only be promoted where it is, and a restore that has begun has its node.
@@ -211,7 +212,7 @@ class GroupPlanner:
             if usable := [copy for copy in self.copies(volume) if copy.backup or copy.node_id == required_id]:
                 used[volume.id] = usable[0]
         volumes = tuple(
-            self._described(volume, self._volume_plan(volume, required_id, used, seen_at)) for volume in lost
+            self._described(volume, self._volume_plan(volume, required_id, used, written_until)) for volume in lost
         )
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
@@ -263,7 +264,7 @@ class GroupPlanner:
         copies = self.copies(volume)
         return copies[0].node_id if copies and copies[0].backup is None else ""
 
-    def _volume_plan(self, volume: Volume, node_id: str, used: Copies, seen_at: datetime) -> VolumePlan:
+    def _volume_plan(self, volume: Volume, node_id: str, used: Copies, written_until: datetime) -> VolumePlan:
         name, op = volume.spec.name, self._replacing_operation(volume)
         operation_id = op.id if op is not None else ""
         if volume.settings.is_cache and op is None:
@@ -282,11 +283,11 @@ class GroupPlanner:
             copied_at=None if copy.at == CURRENT else copy.at,
             is_current=copy.at == CURRENT,
             is_in_doubt=volume.settings.is_synchronous and copy.backup is None and copy.at != CURRENT,
-            loss_s=copy_age_s(copy.at, seen_at),
+            loss_s=copy_age_s(copy.at, written_until),
             operation_id=operation_id,
             newer_hostname=self._newer_hostname(volume, copy),
             is_mixed=self.chooser.is_mixed(volume, used),
-            consistent_loss_s=None if consistent is None else copy_age_s(consistent.at, seen_at),
+            consistent_loss_s=None if consistent is None else copy_age_s(consistent.at, written_until),
             large_bytes=large.data_bytes(large_backup) if large_backup else 0,
             restore_s=rates.restore_s(self._view, large_backup) if large_backup else None,
         )

@@ -34,6 +34,7 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossObstacle, LossOutcome, ServicePlan
 from pyswarm.common.types.hosts import PathInfo
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters, needs_node_failover
@@ -158,7 +159,7 @@ class LossPlanner:
             stateless = self._stateless_plans({slot for group in (*groups, *held) for slot in group.slots})
             # A group with a standby has one node to go to, so others must not take its room.
             groups.sort(key=lambda group: not any(volume.replication.any_standby_id for volume in group.volumes))
-            planned = [self._planner.plan(group, self._seen_at(node, group)) for group in groups]
+            planned = [self._planner.plan(group, self._written_until(node, group)) for group in groups]
             for group in held:
                 planned.append(self._plan_port_host(group, groups, planned))
                 groups.append(group)
@@ -224,12 +225,21 @@ class LossPlanner:
             return False
         return bool(group.slots) or not any(list(left_behind(self._view, volume)) for volume in group.volumes)
 
-    def _seen_at(self, node: Node | None, group: Group) -> datetime:
-        """Returns when the lost node was last known to run, which is now for a node that is up."""
-        if node is not None:
-            return down_since(self._view, node) if node.status.is_away else self._now
-        removed = Dataset(group.volumes[0]).removed_host
-        return removed.last_seen_at if removed is not None else self._now
+    def _written_until(self, node: Node | None, group: Group) -> datetime:
+        """Returns until when the lost node may have written to a group's volumes.
+
+        That is now, because a host that is only cut off writes on. It is earlier only for named volumes on a node
+        that is down, and that has reported the end of all its tasks of the group's services.
+        """
+        if node is None or not node.status.is_away or any(is_path(volume.spec.name) for volume in group.volumes):
+            return self._now
+        ends = []
+        for task in self._view.tasks.by_node(node.id):
+            if task.service_id in group.services:
+                if not task.status.state.ended or task.status.state is TaskState.ORPHANED:
+                    return self._now
+                ends.append(task.status.ended_at or task.updated_at)
+        return max(down_since(self._view, node), *ends) if ends else self._now
 
     def _quorum_obstacle(self) -> LossObstacle | None:
         """Returns the obstacle if the loss of the node would cost the managers' quorum, and None otherwise."""

@@ -267,16 +267,16 @@ def _lost_writes(losing: Sequence[VolumePlan], names: str = "") -> str:
 
 def _if_cut_off(volume: VolumePlan) -> str:
     """Returns a sentence that warns of the further writes that are lost if the host is only cut off and still
-    running. The plan counts the loss only until the host was last known to run.
+    running. The advice may be read long after the plan was made, as in a notification.
 
     Returns an empty string for a volume whose copy has no time.
     """
     if volume.copied_at is None:
         return ""
-    seen_at = volume.copied_at + timedelta(seconds=volume.loss_s)
+    counted_until = volume.copied_at + timedelta(seconds=volume.loss_s)
     return (
         ". If the host is only cut off and still running, "
-        f"everything written there since {seen_at:%Y-%m-%d %H:%M} UTC is lost too"
+        f"everything written there since {counted_until:%Y-%m-%d %H:%M} UTC is lost too"
     )
 
 

@@ -9,7 +9,7 @@ from support.loss_world import backup, node, running, service, volume
 from support.status_world import NOW, ago, status_in, view_of
 
 from pyswarm.common.nodes.engine_support import with_lacking
-from pyswarm.common.types import Cluster, Service, TaskState, User, Volume, VolumeClaim
+from pyswarm.common.types import Cluster, Service, Task, TaskState, User, Volume, VolumeClaim
 from pyswarm.common.types.backup_store import BackupStore, BackupStores
 from pyswarm.common.types.container import DeviceMapping, HostOptions
 from pyswarm.common.types.host_loss import HostLossPlan
@@ -35,7 +35,7 @@ DOWN = node("h1", is_down=True)
 NOTHING = HostLossFacts()
 CUT_OFF = (
     ". If the host is only cut off and still running, "
-    f"everything written there since {ago(60):%Y-%m-%d %H:%M} UTC is lost too"
+    f"everything written there since {NOW:%Y-%m-%d %H:%M} UTC is lost too"
 )
 
 
@@ -358,20 +358,29 @@ def test_a_failover_is_advised_only_to_the_services_that_it_helps() -> None:
     plan = LossPlanner(view, NOW).plan("h1")
     assert service_advice(view, plan, "db") == (
         "h1 is down: bring it back. Only if the host is gone for good, run 'pyswarm node failover h1' to continue "
-        f"db elsewhere from backups. That loses up to 39 minutes of writes to data{CUT_OFF}. "
+        f"db elsewhere from backups. That loses up to 40 minutes of writes to data{CUT_OFF}. "
         "Note that web cannot continue"
     )
     assert service_advice(view, plan, "web").endswith("change the constraints, or label another host to meet them")
 
 
-def test_the_loss_does_not_count_the_time_since_the_host_went_down() -> None:
+def test_the_loss_counts_the_time_since_the_host_went_down() -> None:
     view = swarm(DOWN, *running(DB, "h1"), volume("data", DB, standby="h2", age_s=70))
     advice = advice_for(view, LossPlanner(view, NOW, HostLossFacts()).plan("h1"))
-    # The host has been down for a minute, during which nothing was written.
+    # The host has been down for a minute, during which it may have been only cut off.
     assert advice == (
-        f"continue db elsewhere from standbys. That loses up to 10 seconds of writes to data{CUT_OFF}",
+        f"continue db elsewhere from standbys. That loses up to 70 seconds of writes to data{CUT_OFF}",
         ("pyswarm node failover h1",),
     )
+
+
+@pytest.mark.parametrize(("state", "loss_s"), [(TaskState.SHUTDOWN, 20), (TaskState.ORPHANED, 70)])
+def test_the_loss_ends_when_the_host_has_reported_the_end_of_its_tasks(state: TaskState, loss_s: int) -> None:
+    db, task = running(DB, "h1")
+    assert isinstance(task, Task)
+    ended = replace(task, status=replace(task.status, state=state, ended_at=ago(50)))
+    (group,) = plan_of(DOWN, db, ended, volume("data", DB, standby="h2", age_s=70)).groups
+    assert group.volumes[0].loss_s == loss_s
 
 
 def test_a_user_of_one_stack_learns_nothing_of_another() -> None:
