@@ -22,6 +22,7 @@ from pyswarm.common.docker.labels import (
     EXPOSE_LABEL,
     OURS_LABEL,
     PROJECT_LABEL,
+    SERVICE_ID_LABEL,
     SERVICE_NAME_LABEL,
     TASK_ID_LABEL,
     TASK_NAME_LABEL,
@@ -40,7 +41,7 @@ def labels(task: Task) -> dict[str, str]:
     return {
         **task.spec.container_spec.labels,
         NODE_LABEL: task.node_id,
-        "com.docker.swarm.service.id": task.service_id,
+        SERVICE_ID_LABEL: task.service_id,
         SERVICE_NAME_LABEL: task.service_name,
         "com.docker.swarm.task": "",
         TASK_ID_LABEL: task.id,

@@ -82,8 +82,9 @@ IMAGE_CHECK_LABEL = "pyswarm.image.check"
 #: On a task's container. It tells pyswarm's containers from those of Docker Swarm, which have the following labels
 #: too.
 OURS_LABEL = "com.pyswarm.task"
-#: On a task's container: the task's ID, its service's name, and the container's own name.
+#: On a task's container: the task's ID, its service's ID and name, and the container's own name.
 TASK_ID_LABEL = "com.docker.swarm.task.id"
+SERVICE_ID_LABEL = "com.docker.swarm.service.id"
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_NAME_LABEL = "com.docker.swarm.task.name"
 #: On the bridge that the engine has for a network of the cluster, with the network's id.

@@ -41,6 +41,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     On the hosts with the project's data, the tags of its images are pointed at the images that last ran, so that
     Docker Compose can take the project back.
     """
+    from pyswarm.cli.commands.stack.cleanup import awaiting_cleanup
     from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.cli.deploy.move_in.record import load_move
     from pyswarm.cli.deploy.planning.images import keep_images
@@ -59,9 +60,10 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         chosen = list(deployed_services(client, name, services).values())
         _leave_images(client, name, chosen)
         keep_images(client, name, chosen)
-        stop_before_removal(client, name, [service["Spec"]["Name"] for service in chosen], timeout)
-        fail_with(remove_services(client, chosen))
-        wait_for_tasks(client, name, None, {service["ID"] for service in chosen})
+        with awaiting_cleanup(client, name):
+            stop_before_removal(client, name, [service["Spec"]["Name"] for service in chosen], timeout)
+            fail_with(remove_services(client, chosen))
+            wait_for_tasks(client, name, None, {service["ID"] for service in chosen})
         return
     # This is refused now, before the services are gone.
     if volumes and swarm_if_admin(client) is None:
@@ -143,11 +145,11 @@ def remove_project(client: Client, name: str, timeout_s: int | None = None, *, k
     secrets and configs. Its volumes stay, and so does what others still use. With ``keeps_images``, the next
     ``up`` deploys the same images again.
     """
-    from pyswarm.cli.deploy.move_out.bridges import awaiting_bridge_removal
+    from pyswarm.cli.commands.stack.cleanup import awaiting_cleanup
     from pyswarm.cli.deploy.planning.images import keep_images
 
     if keeps_images:
         keep_images(client, name, listed(client, "services", name))
-    with awaiting_bridge_removal(client, name):
+    with awaiting_cleanup(client, name):
         stop_before_removal(client, name, None, timeout_s)
         fail_with(remove_stack(client, name, wait=True, keep_used=True, keep_images=keeps_images))

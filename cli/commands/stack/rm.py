@@ -35,7 +35,16 @@ def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
     """Remove one or more stacks."""
     for stack in stacks:
         check_stack_name_not_empty(stack)
-    fail_with([error for stack in stacks for error in remove_stack(client, stack, wait=detach is False)])
+    errors = []
+    for stack in stacks:
+        if detach is False:
+            from pyswarm.cli.commands.stack.cleanup import awaiting_cleanup
+
+            with awaiting_cleanup(client, stack):
+                errors += remove_stack(client, stack, wait=True)
+        else:
+            errors += remove_stack(client, stack, wait=False)
+    fail_with(errors)
 
 
 def remove_stack(

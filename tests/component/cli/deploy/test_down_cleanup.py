@@ -1,4 +1,4 @@
-"""On a simulated swarm: ``compose down`` waits until the hosts' engines have lost the project's networks."""
+"""On a simulated swarm: ``compose down`` waits until the hosts have cleaned up after the project."""
 
 import math
 import time
@@ -12,7 +12,15 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer
-from pyswarm.common.docker.labels import NETWORK_LABEL
+from pyswarm.common.docker.labels import (
+    IMAGE_VOLUME_LABEL,
+    NETWORK_LABEL,
+    OURS_LABEL,
+    SERVICE_ID_LABEL,
+    STACK_LABEL,
+    TASK_ID_LABEL,
+    TASK_NAME_LABEL,
+)
 
 
 @pytest.fixture
@@ -32,6 +40,8 @@ def down(world: World, *, lingers_s: float = math.inf, error: CliError | None = 
     request, began_s = Client.request, time.monotonic()
 
     def with_engine(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if path.endswith("/engine/containers/json"):
+            return []
         if not path.endswith("/engine/networks"):
             return request(client, method, path, *args, **kwargs)
         if error is not None:
@@ -79,3 +89,33 @@ def test_down_does_not_wait_for_a_network_that_another_service_uses(world: World
 def test_an_engine_that_cannot_be_asked_does_not_hold_up_down(world: World, error: CliError) -> None:
     _, duration_s = down(world, error=error)
     assert duration_s < 15
+
+
+@pytest.mark.parametrize("command", ["compose down", "compose down web", "stack rm --detach=false app"])
+@pytest.mark.parametrize(("container_s", "volume_s"), [(15, 0), (15, 30)])
+def test_a_removal_ends_once_the_containers_and_empty_volumes_are_gone(
+    world: World, command: str, container_s: float, volume_s: float
+) -> None:
+    service_id = world.store.view.services.find("app_web").id
+    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: "app_web.1.t", SERVICE_ID_LABEL: service_id}
+    of_image = {STACK_LABEL: "app", IMAGE_VOLUME_LABEL: "/data"}
+    empty = {"Name": "app_web-data.1.0000000a", "Labels": of_image, "Pyswarm": {}}
+    written = {"Name": "app_web-data.1.0000000b", "Labels": of_image, "Pyswarm": {"Settings": {}}}
+    request, began_s = Client.request, time.monotonic()
+
+    def with_leftovers(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        elapsed_s = time.monotonic() - began_s
+        if path.endswith("/engine/networks"):
+            return []
+        if path.endswith("/engine/containers/json"):
+            return [{"Names": ["/app_web.1.t"], "Labels": labels}] if elapsed_s < container_s else []
+        if path == "/pyswarm/volumes" and IMAGE_VOLUME_LABEL in str(args):
+            return {"Volumes": [written, empty] if elapsed_s < volume_s else [written]}
+        return request(client, method, path, *args, **kwargs)
+
+    with mock.patch.object(Client, "request", with_leftovers):
+        outcome = world.pyswarm(*command.split())
+    assert outcome.is_ok, outcome.output
+    # A simulated client pauses for half of the time that it has waited.
+    assert 1 <= (time.monotonic() - began_s) / max(container_s, volume_s) <= 1.5
+    assert "still has" not in outcome.output

@@ -1,0 +1,126 @@
+"""Waits until the hosts have cleaned up after services that a command has removed.
+
+The managers forget a task as soon as it has ended. Its host then removes the task's container, the volumes of its
+image that have stayed empty, and the bridges of networks that no task uses. A command that follows at once would
+still find all of these. Docker Compose, for example, would take a bridge for the project's network, and then fail
+with "network not found".
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Collection, Iterator
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
+from pyswarm.cli.deploy.move_in.hosts import NodeEngine
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import warn
+from pyswarm.cli.shared.pacing import rounds
+from pyswarm.common.docker.image_volumes import named_mount
+from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, SERVICE_ID_LABEL, STACK_LABEL
+from pyswarm.common.docker.ownership import cluster_network_of, task_of_container
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Volume
+
+_POLL_S = 0.1
+#: How long a host may take without removing anything.
+_PROGRESS_TIMEOUT_S = 20.0
+_ANSWER_TIMEOUT_S = 10.0
+
+
+class _Removed(NamedTuple):
+    """What a command has removed from a stack. ``services`` has the names of the services, by their IDs."""
+
+    stack: str
+    services: dict[str, str]
+    network_ids: Collection[str]
+
+
+@contextmanager
+def awaiting_cleanup(client: Client, stack: str) -> Iterator[None]:
+    """After the block, waits until the stack's hosts have no container, empty image volume or bridge of the
+    services and networks that the block has removed.
+
+    Whatever stays causes a warning, as a network that is still in use does in Docker Compose. Only an admin's
+    command waits for containers and bridges, because other users may not ask a host's engine.
+    """
+    node_ids = {task.get("NodeID") for task in listed(client, "tasks", stack)}
+    services, network_ids = _services(client, stack), _network_ids(client, stack)
+    yield
+    remaining = _services(client, stack)
+    services = {service_id: name for service_id, name in services.items() if service_id not in remaining}
+    removed = _Removed(stack, services, network_ids - _network_ids(client, stack))
+    if not removed.services and not removed.network_ids:
+        return
+    is_admin = swarm_if_admin(client) is not None
+    for node in client.listed("nodes"):
+        if node["ID"] in node_ids and node["Status"]["State"] == "ready":
+            with closing(client.another(_ANSWER_TIMEOUT_S)) as impatient_client:
+                left = _wait_for_host(impatient_client, node["ID"], removed, is_admin=is_admin)
+            warn(None, [f"{node['Description']['Hostname']} still has {leftover}" for leftover in left])
+
+
+def _services(client: Client, stack: str) -> dict[str, str]:
+    return {service["ID"]: service["Spec"]["Name"] for service in listed(client, "services", stack)}
+
+
+def _network_ids(client: Client, stack: str) -> set[str]:
+    return {network["Id"] for network in listed(client, "networks", stack)}
+
+
+def _wait_for_host(client: Client, node_id: str, removed: _Removed, *, is_admin: bool) -> list[str]:
+    """Waits until a host has cleaned up, or makes no more progress. Returns phrases for what stays."""
+    left: list[str] = []
+    progressed_s = time.monotonic()
+    for _ in rounds(_POLL_S, math.inf):
+        # The host removes volumes after their containers, so they are looked for in this order.
+        found = _engine_leftovers(NodeEngine(client, node_id), removed) if is_admin else []
+        found += _volume_leftovers(client, node_id, removed)
+        if len(found) < len(left):
+            progressed_s = time.monotonic()
+        left = found
+        if not left or time.monotonic() - progressed_s >= _PROGRESS_TIMEOUT_S:
+            break
+    return left
+
+
+def _engine_leftovers(engine: NodeEngine, removed: _Removed) -> list[str]:
+    """Returns a phrase for each container and bridge that an engine has of the removed services and networks."""
+    left = []
+    of_stack = json.dumps({"label": [f"{STACK_LABEL}={removed.stack}"]})
+    try:
+        for bridge in engine.get("/networks"):
+            if cluster_network_of(bridge["Labels"] or {}) in removed.network_ids:
+                left.append(f"the network {bridge['Name']}, and removes it once no container uses it")
+        for container in engine.get("/containers/json", all="1", filters=of_stack):
+            name, labels = container["Names"][0].lstrip("/"), container["Labels"]
+            if task_of_container(name, labels) and labels.get(SERVICE_ID_LABEL) in removed.services:
+                left.append(f"the container {name}, and keeps trying to remove it")
+    except CliError:
+        # A host that does not answer must not hold up the removal.
+        pass
+    return left
+
+
+def _volume_leftovers(client: Client, node_id: str, removed: _Removed) -> list[str]:
+    """Returns a phrase for each volume that a host has made for the image of a removed service, and of which the
+    managers have no record. They record such a volume once it has data.
+    """
+    filters = json.dumps({"label": [f"{STACK_LABEL}={removed.stack}", IMAGE_VOLUME_LABEL]})
+    try:
+        volumes: list[Volume] = client.get("/pyswarm/volumes", node=node_id, filters=filters)["Volumes"]
+    except CliError:
+        return []
+    left = []
+    for volume in volumes:
+        mount = named_mount(volume["Name"], volume.get("Labels") or {})
+        is_of_removed = mount is not None and mount.service_name in removed.services.values()
+        if is_of_removed and "Settings" not in volume["Pyswarm"]:
+            left.append(f"the volume {volume['Name']}, which no service uses")
+    return left
