@@ -287,6 +287,9 @@ class Task(Object, frozen=True):
     #: Whether the slot's old task has completed, or there was none. Like the field above, it is set only during an
     #: update.
     may_complete: Annotated[bool, Since(10)] = False
+    #: For each mount with a known database's data on which the task's node has reported, by the mount's source:
+    #: whether the data is on a file server.
+    is_on_file_server: Annotated[dict[str, bool], Since(10)] = {}
 
     def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
         """Returns the task with another stop reason, and with that reason's cause."""

@@ -271,6 +271,9 @@ class Volume(Object, frozen=True):
     first_recorded_at: datetime | None = None
     #: For a known database's anonymous volume: whether its service was removed, so that it goes into the trash.
     is_discarded: Annotated[bool, Since(10)] = False
+    #: For a known database's path: why it can be neither backed up nor moved, as a phrase that follows "it". The
+    #: record then only keeps the database on its node.
+    left_out: Annotated[str, Since(10)] = ""
 
     @property
     def is_on_drbd(self) -> bool:

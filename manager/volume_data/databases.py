@@ -1,35 +1,43 @@
-"""Runs the leader's loop that looks after the data of known databases outside Compose projects.
+"""Runs the leader's loop that looks after the data of known databases.
 
-1. The host path in which a running database has its data is recorded, once the host has reported that the path is
-   on a local file system. From then on, the replica stays with the path, and the path gets backups.
-2. The anonymous volume of a removed service's database goes into the trash of its host, once its tasks have ended.
+1. The node of each running database is asked whether the data is on a file server, and the task keeps the answer
+   for ``volume_records/shared_databases.py``.
+2. Outside Compose projects, a host path on a local file system is then recorded. From then on, the replica stays
+   with the path. The path gets backups, unless it is left out (``common/docker/host_paths.py``).
+3. The anonymous volume of a removed service's database goes into the trash of its host, once its tasks have ended.
 
 ``volume_records/image_volumes.py`` records the anonymous volumes, which the tasks' nodes report by themselves.
 """
 
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.databases import keeps_database
-from pyswarm.common.docker.host_paths import why_left_out
-from pyswarm.common.docker.recorded_paths import innermost
+from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
+from pyswarm.common.docker.recorded_paths import bound_path, innermost, source_of
+from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.colocation import follows
-from pyswarm.common.types import Service, Task, Volume, VolumeQuery
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Mount, Service, Task, Volume, VolumeInfo, VolumeQuery
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records import release_volume, volume_id
 from pyswarm.manager.resources.volume_records.claims import volumes_named
-from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
+from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases, lasting_source
+from pyswarm.manager.resources.volume_records.mounts import path_of, volume_name
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volume_records.paths import (
     claim_path,
-    database_sources,
     paths_on,
     tasks_with_new_paths,
     with_paths,
@@ -38,7 +46,7 @@ from pyswarm.manager.resources.volume_records.presence import by_volume_id
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.replacement import replace_outdated
 from pyswarm.manager.volume_data.operations.steps import running_on, unfinished
-from pyswarm.proto.queries import INSPECT_PATHS, REMOVE_VOLUME
+from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES, REMOVE_VOLUME
 
 log = get_logger("volumes")
 
@@ -47,7 +55,7 @@ RETRY_S = 5.0
 
 
 class DatabaseKeeper(StoreLoop):
-    """The leader's loop that records the host paths of running databases, and moves the anonymous volumes of
+    """The leader's loop that finds out where running databases have their data, and moves the anonymous volumes of
     removed databases into the trash.
     """
 
@@ -75,7 +83,7 @@ class DatabaseKeeper(StoreLoop):
         new = event.new
         if isinstance(new, Task) and _may_have_paths(new):
             self._due.add(new.id)
-        elif isinstance(new, Service) and database_sources(new.spec.task_template.container_spec):
+        elif isinstance(new, Service) and any(lasting_databases(new.spec.task_template.container_spec)):
             self._due |= {task.id for task in self.store.view.tasks.by_service(new.id)}
         elif isinstance(new, Volume) and new.is_discarded:
             self._has_discarded = True
@@ -92,7 +100,7 @@ class DatabaseKeeper(StoreLoop):
         due, self._due = self._due, set()
         if due:
             await self._correct_new_tasks(due)
-            await self._record_paths(due)
+            await self._locate_data(due)
         if self._retried or self._has_discarded:
             self.wake_in(self._retry_at_s - self.clock.monotonic())
 
@@ -104,25 +112,33 @@ class DatabaseKeeper(StoreLoop):
                 if task is not None and _has_missed_paths(self.store.view, task):
                     await self.store.update(partial(_pass_on_paths, task=task), reason="database paths")
 
-    async def _record_paths(self, task_ids: Collection[str]) -> None:
-        """Asks the nodes of these tasks about the tasks' ``unrecorded_paths``, and records the paths."""
-        view = self.store.view
-        tasks, requests = [], dict[str, list[str]]()
+    async def _locate_data(self, task_ids: Collection[str]) -> None:
+        """Asks the nodes of these tasks where the tasks' ``_unsettled_mounts`` are, and stores the answers."""
+        view, asked = self.store.view, []
         for task in filter(None, map(view.tasks.get, sorted(task_ids))):
             with self.retries.contain(FailedObject("task", task.id)):
-                if paths := unrecorded_paths(view, task):
-                    tasks.append(task)
-                    requests.setdefault(task.node_id, []).extend(paths)
-        if not tasks:
+                asked += [(task, mount) for mount in _unsettled_mounts(view, task)]
+        reachable = [(task, mount) for task, mount in asked if not is_gone(view, task.node_id)]
+        if not asked:
             return
-        reachable = {node_id: paths for node_id, paths in requests.items() if not is_gone(view, node_id)}
-        answers = await self._queries.ask_all(INSPECT_PATHS, reachable)
-        reports = by_volume_id(reachable, answers.replies)
-        for task in tasks:
-            with self.retries.contain(FailedObject("task", task.id)):
-                record = partial(record_paths_of, task_id=task.id, reports=reports)
-                if not await self.store.update(record, reason="database paths"):
-                    self._retried.add(task.id)
+        reports = await self._ask_about(reachable)
+        for task_id in dict.fromkeys(task.id for task, _ in asked):
+            with self.retries.contain(FailedObject("task", task_id)):
+                store = partial(store_reports, task_id=task_id, reports=reports)
+                if not await self.store.update(store, reason="database paths"):
+                    self._retried.add(task_id)
+
+    async def _ask_about(self, mounts: Sequence[tuple[Task, Mount]]) -> "Reports":
+        """Returns what the tasks' nodes report about the volumes and host paths of these mounts."""
+        listings = {task.node_id: VolumeQuery() for task, mount in mounts if not source_of(mount)}
+        listed = (await self._queries.ask_all(LIST_VOLUMES, listings)).replies
+        reports = Reports({node_id: {info.name: info for info in listed[node_id]} for node_id in listed}, {})
+        requests: dict[str, list[str]] = {}
+        for task, mount in mounts:
+            if path := reports.path_behind(task, mount):
+                requests.setdefault(task.node_id, []).append(path)
+        answers = await self._queries.ask_all(INSPECT_PATHS, requests)
+        return reports._replace(paths=by_volume_id(requests, answers.replies))
 
     async def _trash_discarded(self) -> None:
         """Has the nodes move the volumes of removed databases into their trash, and deletes the records."""
@@ -173,46 +189,102 @@ def _has_missed_paths(view: View, task: Task) -> bool:
     return service is not None and not task.status.has_process and task.paths != service.paths
 
 
-def unrecorded_paths(view: View, task: Task) -> list[str]:
-    """Returns the host paths in which a running task has a known database's data, and which are to be recorded
-    for its slot if they are on a local file system. Pure.
+class Reports(NamedTuple):
+    """What nodes have reported: their volumes by node ID and name, and their paths by ``volume_id``."""
+
+    volumes: Mapping[str, Mapping[str, VolumeInfo]]
+    paths: Mapping[str, PathInfo]
+
+    def volume(self, task: Task, mount: Mount) -> VolumeInfo:
+        """Returns the reported volume of a task's mount, or a plain volume if the node has listed none."""
+        return self.volumes.get(task.node_id, {}).get(volume_name(task, mount), VolumeInfo())
+
+    def path_behind(self, task: Task, mount: Mount) -> str:
+        """Returns the host path behind a mount, also for a volume that was created by hand with ``o: bind``."""
+        return path_of(task, mount) or bound_path(self.volume(task, mount).options)
+
+    def is_on_file_server(self, task: Task, mount: Mount) -> bool | None:
+        """Returns whether the mount's data is on a file server, or None if the task's node has not told."""
+        if path := self.path_behind(task, mount):
+            info = self.paths.get(volume_id(task.node_id, path))
+            return None if info is None or info.is_silent else bool(info.share)
+        if task.node_id not in self.volumes:
+            return None
+        volume = self.volume(task, mount)
+        return not uses_host_disk(volume.driver, volume.options) and volume.options.get("type") != "tmpfs"
+
+
+def _unsettled_mounts(view: View, task: Task) -> list[Mount]:
+    """Returns the mounts with a known database's data about which a running task's node is to be asked: those on
+    which it has not reported, and the local host paths that are yet to be recorded for the task's slot.
     """
-    if _database_service(view, task) is None or not task.status.has_process:
+    if not _may_have_paths(task) or not task.status.has_process:
         return []
-    paths = [path for path in sorted(database_sources(task.spec.container_spec)) if not why_left_out(path)]
-    if not paths:
-        return []
-    claimed = [path for path, record in paths_on(view, task.node_id).items() if _is_claimed_by(task, record)]
-    return [path for path in paths if not innermost(claimed, path)]
+    unsettled = []
+    for mount, _ in lasting_databases(task.spec.container_spec):
+        is_shared = task.is_on_file_server.get(lasting_source(mount))
+        if is_shared is None:
+            if path_of(task, mount) or volume_name(task, mount):
+                unsettled.append(mount)
+        elif not is_shared and _is_unrecorded(view, task, path_of(task, mount)):
+            unsettled.append(mount)
+    return unsettled
+
+
+def _is_unrecorded(view: View, task: Task, path: str) -> bool:
+    """Returns whether a database's slot is to stay with a local host path, and has no claim on the path yet."""
+    if not path or not may_hold_data(path) or _database_service(view, task) is None:
+        return False
+    claimed = [name for name, record in paths_on(view, task.node_id).items() if _is_claimed_by(task, record)]
+    return not innermost(claimed, path)
 
 
 def _is_claimed_by(task: Task, record: Volume) -> bool:
     return any((claim.service_id, claim.slot) == (task.service_id, task.slot) for claim in record.claims)
 
 
-def record_paths_of(tx: Transaction, task_id: str, reports: Mapping[str, PathInfo]) -> bool:
-    """Records those of a task's ``unrecorded_paths`` that its node has on a local file system, without a restart
-    of the task. ``reports`` are the nodes' reports about paths, by ``volume_id``.
+def store_reports(tx: Transaction, task_id: str, reports: Reports) -> bool:
+    """Notes in a task which of its ``_unsettled_mounts`` are on a file server, and records the local host paths
+    among them, without a restart of the task.
 
-    Returns False if a path has to be checked again, because the node has not reported on it, or an operation such
-    as a move works on it.
+    Returns False if a mount has to be checked again, because the node has not reported on it, or an operation such
+    as a move works on its path.
     """
     view, task = tx.view, tx.view.tasks.get(task_id)
     if task is None:
         return True
-    is_settled = True
-    for path in unrecorded_paths(view, task):
-        record_id = volume_id(task.node_id, path)
-        info = reports.get(record_id)
-        if info is None or info.is_silent or running_on(view, record_id) is not None:
+    is_settled, found = True, dict(task.is_on_file_server)
+    for mount in _unsettled_mounts(view, task):
+        is_shared, path = reports.is_on_file_server(task, mount), path_of(task, mount)
+        if is_shared is None:
             is_settled = False
-        elif not (info.share or info.left_out or info.state is PathState.MISSING):
-            claim_path(tx, task, path, info)
-            # Whatever was left at the path earlier is this database's data now.
-            for volume, copy in outdated_on(view, task.node_id, path):
-                forget_copy(tx, volume.uid, copy)
-            _pass_on_paths(tx, task)
+            continue
+        found[lasting_source(mount)] = is_shared
+        if path and not is_shared:
+            is_settled &= _record_path(tx, task, path, reports.paths[volume_id(task.node_id, path)])
+    if found != task.is_on_file_server:
+        tx.update(replace(view.tasks.find(task_id), is_on_file_server=found))
     return is_settled
+
+
+def _record_path(tx: Transaction, task: Task, path: str, info: PathInfo) -> bool:
+    """Records a local host path for the task's slot if the slot is to stay with the path, and notes in the record
+    whether the path is left out of backups. Returns False if an operation keeps the path from being recorded now.
+    """
+    view, record_id = tx.view, volume_id(task.node_id, path)
+    if info.state is not PathState.MISSING and _is_unrecorded(view, task, path):
+        if running_on(view, record_id) is not None:
+            return False
+        claim_path(tx, task, path, info)
+        # Whatever was left at the path earlier is this database's data now.
+        for volume, copy in outdated_on(view, task.node_id, path):
+            forget_copy(tx, volume.uid, copy)
+        _pass_on_paths(tx, task)
+    record, left_out = view.volumes.get(record_id), why_left_out(path) or excerpt(info.left_out)
+    # If a path has backups, a new link has spoilt it, and the failure of its next backup must be reported.
+    if record is not None and record.left_out != left_out and not (left_out and Dataset(record).copies(view)):
+        tx.update(replace(record, left_out=left_out))
+    return True
 
 
 def _pass_on_paths(tx: Transaction, task: Task) -> None:

@@ -17,8 +17,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "new-target-of-written-path-unreported",
         "a new link target is reported if containers write to the path",
         "is_only_read",
-        "not mount.read_only",
-        "False",
+        "if mount.read_only",
+        "if True",
         f"{_ADVICE}::test_a_new_link_target_is_an_alarm_only_if_containers_write",
     ),
 )

@@ -31,6 +31,7 @@ _MAX_HOSTNAMES = 3
 _REMEDIES = {
     None: "Its first copy is pending.",
     protection.Gap.NO_OTHER_HOST: "Add a node, or a store with 'pyswarm backup store add'.",
+    protection.Gap.LEFT_OUT: "This host path is left out of backups: keep data in a named volume, or below /srv.",
 }
 _UNRECORDED_REMEDIES: dict[_Kind, str] = {
     "path": "This host path is not backed up: keep data in a named volume.",

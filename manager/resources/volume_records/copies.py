@@ -85,6 +85,8 @@ def remedies(view: View, volume: Volume, fitting_node_id: str = "") -> str:
         )
     removal = f"start empty with {in_quotes(removal_command(view, volume))}"
     if not Dataset(volume).is_lost(view):
+        if volume.left_out:
+            return move_by_hand(volume)
         target = view.nodes.ref_of(fitting_node_id) if fitting_node_id else "NODE"
         move = f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), target)}"
         return move if is_path(volume.spec.name) else f"{move}, or {removal}"
@@ -225,3 +227,12 @@ def _move_before_node_failover(view: View, volume: Volume) -> str:
 def _adopt_command(view: View, volume: Volume) -> str:
     """Returns the ``volume adopt`` command line for the volume."""
     return command_line("pyswarm volume adopt", volume_ref(view, volume))
+
+
+def move_by_hand(volume: Volume) -> str:
+    """Returns the advice for a database's path that is left out, and that the swarm therefore cannot move."""
+    name = next((claim.service_name for claim in volume.claims), "SERVICE")
+    release = quoted_command(
+        "pyswarm service update --volume-placement free --constraint-add node.hostname==NODE", name
+    )
+    return f"it {volume.left_out}, so stop the service, copy the path to NODE yourself, and run {release}"

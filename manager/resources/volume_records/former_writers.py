@@ -7,11 +7,11 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import NodeState, Task
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
+from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases
 from pyswarm.manager.resources.volume_records.shared_databases import (
     have_same_data,
     is_writer,
     outlasts_silence,
-    shared_mounts,
 )
 
 
@@ -36,7 +36,7 @@ class FormerWriters:
         """Yields the writers that have to end before the task may start."""
         own_slot = self._view.tasks.by_slot(task.service_id, task.slot_key)
         yield from (other for other in own_slot if other.id != task.id and self._is_awaited(other))
-        if any(shared_mounts(task)):
+        if any(lasting_databases(task.spec.container_spec)):
             for other in self._all:
                 is_in_own_slot = (other.service_id, other.slot_key) == (task.service_id, task.slot_key)
                 if not is_in_own_slot and have_same_data(task, other):

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.file_limits import MAX_PATH_BYTES
 from pyswarm.common.docker.host_paths import why_left_out
-from pyswarm.common.docker.recorded_paths import is_within, source_of
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types import Volume
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import Dataset
-from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.mounts import paths_of, volume_id
 
 
 def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
@@ -56,8 +56,8 @@ def is_only_read(view: View, record: Volume) -> bool:
         if service is None:
             return False
         for mount in service.spec.task_template.container_spec.mounts:
-            source = source_of(mount)
-            if source and not mount.read_only and (is_within(source, path) or is_within(path, source)):
+            written = () if mount.read_only else paths_of(service, mount)
+            if any(is_within(source, path) or is_within(path, source) for source in written):
                 return False
     return bool(record.claims)
 

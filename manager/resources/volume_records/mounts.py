@@ -22,6 +22,7 @@ from pyswarm.common.docker.recorded_paths import (
     PATHS_LABEL,
     decode_paths,
     innermost,
+    normalized,
     shares_in,
     source_of,
 )
@@ -44,9 +45,30 @@ def keeps_data(service: Service) -> bool:
     same time.
     """
     mounts = service.spec.task_template.container_spec.mounts
-    return follows(service.spec.pyswarm) and any(
-        holds_data(m) or innermost(service.paths, source_of(m)) for m in mounts
-    )
+    return follows(service.spec.pyswarm) and any(holds_data(m) or _is_recorded(service, m) for m in mounts)
+
+
+def _is_recorded(service: Service, mount: Mount) -> bool:
+    """Returns whether the mount lies in one of the service's recorded paths, for any replica."""
+    return bool(service.paths) and any(innermost(service.paths, path) for path in paths_of(service, mount))
+
+
+def path_of(task: Task, mount: Mount) -> str:
+    """Returns the host path behind a task's mount, with its template filled in. The result is empty for a mount
+    without a host path, and for a path that differs by node or by task.
+    """
+    source = source_of(mount)
+    if not has_template(source):
+        return source
+    (path,) = expand_names((source,), _slot_values(task))
+    return "" if path is None or _is_fleeting(path.read) else normalized(path.text)
+
+
+def paths_of(service: Service, mount: Mount, replicas: int = 1) -> set[str]:
+    """Returns ``path_of`` for each replica of the service, counting at least ``replicas`` of them."""
+    count = max(service.spec.replicas, replicas) if has_template(source_of(mount)) else 1
+    tasks = (replace(stand_in(service.spec, slot), service_id=service.id) for slot in range(1, count + 1))
+    return {path_of(task, mount) for task in tasks} - {""}
 
 
 def finds_data(service: ServiceSpec, former: Task) -> bool:
@@ -84,7 +106,7 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
     mounts = task.spec.container_spec.mounts
     if not mounts:
         return ()
-    paths = [innermost(task.paths, source_of(mount)) if task.paths else "" for mount in mounts]
+    paths = [innermost(task.paths, path_of(task, mount)) if task.paths else "" for mount in mounts]
     mounts = tuple(mount for mount, path in zip(mounts, paths, strict=True) if not path and holds_data(mount))
     found: dict[str, VolumeSpec] = {}
     for mount, name in zip(mounts, _names(mounts, task), strict=True):
@@ -107,17 +129,28 @@ def mounts_of_volume(task: Task, name: str) -> list[Mount]:
     return [mount for mount, mounted in zip(mounts, _names(mounts, task), strict=True) if mounted == name]
 
 
+def volume_name(task: Task, mount: Mount) -> str:
+    """Returns the name of a task's volume with its template filled in, or "" unless the mount ``holds_data``."""
+    (name,) = _names((mount,), task) if holds_data(mount) else ("",)
+    return name or ""
+
+
 def unrecorded_binds(service: Service) -> list[Mount]:
     """Returns the service's bind mounts that show whatever the task's host happens to have. These are neither in a
     recorded path nor on a known network file system. A mount also counts if the service's ``PATHS_LABEL`` lists
     paths, but not this one, as happens when a symbolic link leads out of a recorded path.
     """
     label = service.spec.labels.get(PATHS_LABEL, "")
-    known = (*service.paths, *(path for path, _ in shares_in(label)))
+    shares = dict(shares_in(label))
     binds = (mount for mount in service.spec.task_template.container_spec.mounts if mount.type == "bind")
     # The label does not list a mount whose symbolic link leads out of a recorded path.
     named = decode_paths(label)
-    return [m for m in binds if not innermost(known, source_of(m)) or (named and source_of(m) not in named)]
+    return [
+        m
+        for m in binds
+        if not (_is_recorded(service, m) or innermost(shares, source_of(m)))
+        or (named and source_of(m) not in named)
+    ]
 
 
 def holds_data(mount: Mount) -> bool:

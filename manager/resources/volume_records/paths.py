@@ -43,7 +43,13 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
-from pyswarm.manager.resources.volume_records.mounts import claim_of, unrecorded_binds, volume_id
+from pyswarm.manager.resources.volume_records.mounts import (
+    claim_of,
+    path_of,
+    paths_of,
+    unrecorded_binds,
+    volume_id,
+)
 from pyswarm.manager.resources.volume_records.ownership import with_stacks
 from pyswarm.manager.resources.volume_records.presence import as_inspected, with_inner_disks
 from pyswarm.manager.resources.volume_records.removed import remember_removed
@@ -69,9 +75,11 @@ def _sources(spec: ServiceSpec) -> set[str]:
     return set(filter(None, map(source_of, spec.task_template.container_spec.mounts)))
 
 
-def database_sources(container: ContainerSpec) -> set[str]:
-    """Returns the host paths in which a container keeps a known database's data."""
-    return {source_of(mount) for mount, _ in database_mounts(container)} - {""}
+def _database_paths(service: Service, container: ContainerSpec, replicas: int = 1) -> set[str]:
+    """Returns the host paths in which the service's replicas, and at least ``replicas`` of them, keep a known
+    database's data if they run this container.
+    """
+    return {path for mount, _ in database_mounts(container) for path in paths_of(service, mount, replicas)}
 
 
 def _uses_of(spec: ServiceSpec) -> dict[str, PathUse]:
@@ -119,15 +127,17 @@ def _paths_outside_project(view: View, service: Service) -> tuple[str, ...]:
     and those that the service has brought from Docker Swarm.
     """
     sources = _sources(service.spec) if service.move_in is TakeoverStage.STARTED else set()
+    containers = []
     if keeps_database(service.spec):
         # While an update is paused, the replacement of an old task has the mounts of the previous spec.
-        for spec in filter(None, (service.spec, service.previous_spec)):
-            sources |= database_sources(spec.task_template.container_spec)
-    if not sources:
+        containers = [spec.task_template.container_spec for spec in (service.spec, service.previous_spec) if spec]
+    if not sources and not any(source_of(mount) for c in containers for mount, _ in database_mounts(c)):
         return ()
-    claimed = [
-        v.spec.name for v in view.volumes.values() if is_path(v.spec.name) and _is_claimed(v, service.spec.name)
-    ]
+    records = [v for v in view.volumes.values() if is_path(v.spec.name) and _is_claimed(v, service.spec.name)]
+    last_slot = max((claim.slot for record in records for claim in record.claims), default=1)
+    for container in containers:
+        sources |= _database_paths(service, container, last_slot)
+    claimed = [record.spec.name for record in records]
     return tuple(sorted({innermost(claimed, source) for source in sources} - {""}))
 
 
@@ -173,11 +183,11 @@ def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
 
 def _covers_inner(outer: Volume) -> bool:
     """Returns whether a host path's record also stands for the paths inside it. It does unless the path gets no
-    backups, because they are turned off, it is a cache, or it is too large. Nor do the inner paths wait for a
-    large backup.
+    backups, because they are turned off, or it is a cache, left out or too large. Nor do the inner paths wait for
+    a large backup.
     """
     settings = outer.settings
-    if outer.pending_large is not None:
+    if outer.pending_large is not None or outer.left_out:
         return False
     if settings.backup_every_s:
         return True
@@ -336,7 +346,7 @@ def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> b
     """
     spec, container = service.spec, service.spec.task_template.container_spec
     if PROJECT_LABEL not in spec.labels:
-        has_database = any(is_within(source, path) for source in database_sources(container))
+        has_database = any(is_within(source, path) for source in _database_paths(service, container))
         return has_database and is_cache(spec.labels, container) and service.move_in is TakeoverStage.NONE
     if path not in service.paths or _may_roll_back(view, service):
         return False
@@ -363,12 +373,16 @@ def _differs_beyond_mounts(task: Task, service: Service) -> bool:
 
 def tasks_with_new_paths(view: View, service: Service) -> Iterator[Task]:
     """Yields each task whose ``paths`` differ from its service's, with the service's paths. A task that is placed
-    already is left out unless all these paths are recorded on its node.
+    already is left out unless these paths are recorded on its node: all of them in a Compose project, and
+    elsewhere those that the task mounts.
     """
     for task in view.tasks.by_service(service.id):
         if task.status.state.ended or task.paths == service.paths:
             continue
-        if not task.is_placed or all(volume_id(task.node_id, path) in view.volumes for path in service.paths):
+        needed = set(service.paths)
+        if PROJECT_LABEL not in service.spec.labels:
+            needed &= {innermost(service.paths, path_of(task, m)) for m in task.spec.container_spec.mounts}
+        if not task.is_placed or all(volume_id(task.node_id, path) in view.volumes for path in needed):
             yield replace(task, paths=service.paths)
 
 

@@ -30,6 +30,7 @@ def relocated(volume: Volume, node_id: str) -> Volume:
         found_in_trash="",
         mount_point="",
         inner_disks=(),
+        left_out="",
         absent_inner_disk="",
         real_path=volume.spec.name if volume.real_path else "",
         moved_away=None,

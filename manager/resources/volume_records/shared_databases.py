@@ -2,6 +2,7 @@
 
 1. A database's data is *shared* if it is in a volume on a file server or with a plugin's driver, or at a host path
    that is not known to be on the host's own disk. A label for caches exempts a path about which nothing is known.
+   The task's node reports where a path or a volume without options really is (``volume_data/databases.py``).
 2. A task with such data is a *writer* from when it may have started until it has ended. Only its node knows that,
    so a writer on a node that is down stays a writer until the user fails that node over or removes it.
 3. A task waits for a writer that is stopping or whose node is down, if the writer has filled the same replica,
@@ -25,7 +26,8 @@ from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import Mount, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
-from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases
+from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases, lasting_source
+from pyswarm.manager.resources.volume_records.mounts import path_of
 
 
 def outlasts_silence(task: Task, service: Service | None) -> bool:
@@ -51,26 +53,37 @@ def shared_mounts(task: Task) -> Iterator[Mount]:
 
 
 def _is_on_file_server(task: Task, mount: Mount) -> bool:
-    """Returns whether the mount's options or the task's Compose project say that its data is on no host's disk."""
+    """Returns whether the mount's options, the task's Compose project or its node say that the mount's data is on
+    no host's disk.
+    """
+    if task.is_on_file_server.get(lasting_source(mount)):
+        return True
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     use = decode_paths(task.service_labels.get(PATHS_LABEL, "")).get(source_of(mount))
     return is_off_host_disk(driver) or (use is not None and bool(use.share))
 
 
 def _is_on_unknown_disk(task: Task, mount: Mount) -> bool:
-    """Returns whether the mount is a host path that is neither recorded, nor listed by a Compose project, nor
-    declared a cache.
+    """Returns whether the mount is a host path that is neither recorded, nor reported on by the task's node, nor
+    listed by a Compose project, nor declared a cache.
     """
     path = source_of(mount)
-    if not path or innermost(task.paths, path) or is_cache(task.service_labels, task.spec.container_spec):
+    if not path or lasting_source(mount) in task.is_on_file_server or innermost(task.paths, path_of(task, mount)):
+        return False
+    if is_cache(task.service_labels, task.spec.container_spec):
         return False
     return path not in decode_paths(task.service_labels.get(PATHS_LABEL, ""))
 
 
 def have_same_data(task: Task, writer: Task) -> bool:
-    """Returns whether the writer has filled the task's replica in a service of the same name, or runs a database
-    server on the task's data.
+    """Returns whether the task has shared data, and the writer has filled the task's replica in a service of the
+    same name, or runs a database server on that data.
     """
+    # No node reports on a task before it runs, so the file servers that the writer's node found count for both.
+    found = {source: True for source, is_shared in writer.is_on_file_server.items() if is_shared}
+    task = replace(task, is_on_file_server=found | task.is_on_file_server)
+    if not any(shared_mounts(task)):
+        return False
     if (task.service_name, task.slot_key) == (writer.service_name, writer.slot_key):
         return True
     pairs = product(_comparable_specs(task), _comparable_specs(writer))

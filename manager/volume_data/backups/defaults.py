@@ -50,12 +50,12 @@ def has_own_interval(volume: Volume) -> bool:
 
 def applies(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
     """Returns whether the swarm's default backup schedule covers a volume that has these backups: the swarm has
-    such a schedule, the volume has no interval of its own and is no cache, and a service keeps data in it or the
-    schedule has backed it up before. So the schedule continues after the volume's services are removed, or their
-    last writes would be in no backup.
+    such a schedule, the volume has no interval of its own, is neither a cache nor left out, and a service keeps
+    data in it or the schedule has backed it up before. So the schedule continues after the volume's services are
+    removed, or their last writes would be in no backup.
     """
     is_kept = bool(volume.claims) or any(backup.is_default for backup in backups)
-    return is_kept and bool(swarm_interval_s(view)) and not has_own_interval(volume)
+    return is_kept and bool(swarm_interval_s(view)) and not has_own_interval(volume) and not volume.left_out
 
 
 def interval_s(view: View, volume: Volume, backups: Sequence[Backup]) -> int:

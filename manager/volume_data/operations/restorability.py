@@ -192,7 +192,7 @@ def why_backups_are_not_restorable(view: View, record: Volume, reports: PathRepo
 
 
 def _gets_backups(view: View, record: Volume) -> bool:
-    if not record.claims or record.settings.is_cache or record.settings.backups_off:
+    if not record.claims or record.settings.is_cache or record.settings.backups_off or record.left_out:
         return False
     if record.settings.backup_every_s:
         return True

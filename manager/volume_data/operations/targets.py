@@ -13,6 +13,7 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Tas
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.copies import move_by_hand
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of, why_left_behind
 from pyswarm.manager.resources.volume_records.paths import inclusion
@@ -145,10 +146,12 @@ def _remedy(service: Service) -> str:
 
 def require_movable(view: View, group: Group) -> None:
     """Raises FailedPrecondition unless the volumes of a group can leave the node of its first volume: that node is
-    up, and all their tasks would follow them.
+    up, none is a path that is left out, and all their tasks would follow them.
     """
     first = group.volumes[0]
     for volume in group.beside_first:
+        if volume.left_out:
+            raise FailedPrecondition(f"{volume.spec.name} cannot be moved: {move_by_hand(volume)}")
         if why := why_left_behind(view, volume):
             raise FailedPrecondition(f"{why}: remove its mount")
     if is_gone(view, first.node_id):

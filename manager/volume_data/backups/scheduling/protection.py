@@ -22,6 +22,7 @@ class Gap(enum.StrEnum):
     #: The default schedule cannot pause the volume's containers for long enough, or finds no room.
     OBSTACLE = enum.auto()
     NO_OTHER_HOST = enum.auto()
+    LEFT_OUT = enum.auto()
     OTHER = enum.auto()
 
 
@@ -61,6 +62,8 @@ def protection_and_gap(view: View, volume: Volume, backups: Sequence[Backup]) ->
     elif not copies:
         if Dataset(volume).is_missing_on_host:
             problem = Caused(MISSING, Gap.OTHER)
+        elif volume.left_out:
+            problem = Caused(f"it {volume.left_out}", Gap.LEFT_OUT)
         elif not has_other_host(view, volume.node_id) and not stores_of(view).stores:
             problem = Caused(NO_OTHER_HOST, Gap.NO_OTHER_HOST)
         elif not every_s and not volume.settings.standby:

@@ -138,6 +138,34 @@ def test_a_path_on_a_file_server_is_not_recorded(admin: Admin) -> None:
     assert not admin.records()
 
 
+@pytest.mark.parametrize("source", ["/var/db/pg", "/home/ada/.local/pg", "/srv/db-{{.Task.Slot}}"])
+def test_a_database_stays_with_a_system_path_and_with_a_template(admin: Admin, source: str) -> None:
+    admin.create(f"--mount type=bind,source={source},target={PGDATA}")
+    home = admin.home()
+    admin.run(f"node update --availability drain {home.name}")
+    assert not admin.running()
+    admin.run(f"node update --availability active {home.name}")
+    assert (admin.home(), admin.data()) == (home, (1, 2))
+
+
+def test_a_path_that_is_left_out_gets_no_backup_and_the_advice_releases_its_database(admin: Admin) -> None:
+    admin.run("swarm update --volume-backup-every 1h")
+    admin.create(f"--mount type=bind,source=/var/db/pg,target={PGDATA}")
+    home = admin.home()
+    admin.world.wait(3700)
+    assert not admin.world.store.view.backups
+    other = next(host for host in admin.world.hosts[1:] if host is not home)
+    refused = admin.world.pyswarm("volume", "move", f"{home.name}:/var/db/pg", other.name)
+    assert (refused.is_ok, "belongs to the system" in refused.output) == (False, True), refused.output
+    assert admin.home() is home
+
+    admin.run(f"node update --availability drain {home.name}")
+    release = "service update --volume-placement free --constraint-add node.hostname==NODE db"
+    assert f"'pyswarm {release}'" in admin.run("service why db")
+    admin.run(release.replace("NODE", other.name))
+    assert admin.home() is other
+
+
 def test_a_path_is_recorded_only_once_its_host_has_answered(admin: Admin) -> None:
     for host in admin.world.hosts:
         host.inspection_s = 100

@@ -20,7 +20,6 @@ from pyswarm.manager.tasks.orchestrator import plan_reaper
 DATA = "/var/lib/postgresql/data"
 NFS = "volume-opt=type=nfs,volume-opt=device=:/db,volume-opt=o=addr=192.0.2.20"
 ON_NFS = f"--mount src=data,dst={DATA},{NFS}"
-#: The swarm asks no host about the paths of a service that does not follow its data.
 ON_PATH = f"--volume-placement free --mount type=bind,src=/mnt/nas/db,dst={DATA}"
 MOUNTS = {
     "nfs": ON_NFS,
@@ -39,6 +38,7 @@ def world(tmp_path: Path) -> Iterator[World]:
         made.run(made.store.update(install_plugin))
         for host in made.hosts:
             host.volumes["/mnt/nas/db"] = Directory()
+            host.share = "nas:/export"
         made.later(0, made.status.run)
         made.later(0, made.status.losses.run)
         yield made
@@ -56,6 +56,11 @@ def run(world: World, command: str, *, is_ok: bool = True) -> str:
     assert outcome.is_ok is is_ok, outcome.output
     world.wait(15)
     return outcome.output
+
+
+def without_file_server(world: World) -> None:
+    for host in world.hosts:
+        host.share = ""
 
 
 def running(host: Host) -> list[Container]:
@@ -209,6 +214,7 @@ def test_the_removal_of_the_node_releases_it(world: World) -> None:
     ids=["label", "container label", "cache", "no database", "read-only"],
 )
 def test_other_services_are_replaced_at_once(world: World, options: str) -> None:
+    without_file_server(world)
     run(world, f"{CREATE} --name db {options} db")
     (host,) = hosts_in_use(world)
     assert "by itself" in run(world, f"node failover --dry-run {host.name}")
@@ -231,7 +237,24 @@ def test_a_database_with_other_data_starts(world: World, change: tuple[str, str]
 
 
 def test_a_database_with_a_path_on_each_host_restarts_on_the_other_hosts(world: World) -> None:
+    without_file_server(world)
     run(world, f"{CREATE} --name db --mode global --update-parallelism 0 {ON_PATH} db")
     cut_off(world, world.host("h1"))
     run(world, "service update -d --env-add A=1 db")
     assert [container.task.spec.container_spec.env for container in running(world.host("h2"))] == [("A=1",)]
+
+
+def test_a_free_database_on_its_hosts_own_disk_is_replaced_at_once(world: World) -> None:
+    without_file_server(world)
+    lost = silent_database(world, ON_PATH)
+    assert len([host for host in hosts_in_use(world) if host is not lost]) == 1
+
+
+def test_a_file_server_is_recognized_behind_a_volume_that_was_created_by_hand(world: World) -> None:
+    for host in world.hosts:
+        host.volumes["data"] = Directory(options={"type": "nfs", "device": ":/db", "o": "addr=192.0.2.20"})
+    lost = silent_database(world, f"--volume-placement free --mount src=data,dst={DATA}")
+    world.wait(90)
+    assert hosts_in_use(world) == [lost]
+    run(world, f"{problem_of(world, lost.name)['Commands'][0]} --force")
+    assert len(hosts_in_use(world)) == 2

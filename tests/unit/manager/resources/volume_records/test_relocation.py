@@ -37,6 +37,7 @@ OF_THE_NODE = {
     "absent_inner_disk": "/srv/photos",
     "moved_away": MovedAway(hostname="h2"),
     "first_recorded_at": datetime(2025, 1, 1, tzinfo=UTC),
+    "left_out": "belongs to the system",
 }
 #: They travel with the data, but do not hold for other data that is adopted.
 OF_THE_FILES = {
