@@ -137,6 +137,10 @@ def status_lines(found: Any, rights: Rights = ADMIN, *, problems_first: bool = F
         + "Services {Healthy}/{Total}   ".format_map(summary["Services"])
         + "Tasks {Running}/{Desired}".format_map(summary["Tasks"]),
     ]
+    for condition, names in found.get("Conditions", {}).items():
+        lines += textwrap.wrap(
+            escaped(f"{condition.capitalize()}: {abridged(names)}"), WIDTH, break_on_hyphens=False
+        )
     if found["Stale"]:
         lines.append("This is what one manager last knew; it may be stale.")
     for operation in found.get("Operations", ()):

@@ -18,6 +18,19 @@ class Severity(StrEnum):
     WARNING = "warning"
 
 
+class Condition(StrEnum):
+    """What a service or node is doing that is no problem, although it has fewer tasks or is not ready."""
+
+    STARTING = "starting"
+    UPDATING = "updating"
+    #: The task has exited with 0, and the next task waits for its restart delay.
+    AWAITING_RESTART = "awaiting restart"
+    FINISHED = "finished"
+    STOPPED = "stopped"
+    #: Of a worker that is down, and has no data that a task needs.
+    DRAINED_AND_OFF = "drained and off"
+
+
 class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     """One problem that ``pyswarm status`` shows: a root cause, what it affects, and what to do about it.
 
@@ -120,7 +133,7 @@ class RunningOperation(Object, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class NodeCount(Object, frozen=True):
-    """How many of the swarm's nodes are ready."""
+    """How many of the swarm's nodes are ready, without the workers that are down on purpose."""
 
     ready: int
     total: int
@@ -141,8 +154,8 @@ class ServiceCount(Object, frozen=True):
 
 
 class TaskCount(Object, frozen=True):
-    """How many tasks run and how many should, without the tasks of jobs. No service counts with more running tasks
-    than it should have.
+    """How many tasks run and how many should, without jobs and without replicas that have finished or await a
+    restart after an exit with 0. No service counts with more running tasks than it should have.
     """
 
     running: int
@@ -190,3 +203,5 @@ class SwarmStatus(Object, frozen=True):
     ignored_limits: IgnoredLimits | None = None
     #: Whether the daily backups are in clear text until somebody has been shown the recovery key.
     recovery_key_unseen: bool = False
+    #: The names of the services and nodes in each ``Condition``, unless they have an error.
+    conditions: dict[str, tuple[str, ...]] = {}

@@ -5,8 +5,8 @@
 # `keep_firing_for` (Prometheus 2.42) bridges the scrapes during the election, which have no such series.
 # Every manager reports on backups, standbys and domains, but one that is cut off is stale, so only the leader counts.
 #
-# As in `pyswarm status`, a node that is down on purpose is no error. A host that has joined again has the name of its
-# old node, so the rules that go by name take the `min`.
+# As in `pyswarm status`, a worker that is down on purpose is no error, nor is a replica with an excuse, such as a slow
+# start. A host that has joined again has the name of its old node, so the rules that go by name take the `min`.
 groups:
   - name: pyswarm-managers
     rules:
@@ -23,7 +23,7 @@ groups:
         expr: max(pyswarm_raft_members and pyswarm_raft_is_leader == 1) - count(pyswarm_raft_members) > 0
         for: 5m
         keep_firing_for: 1m
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
           summary: "Managers that do not report: {{ $value }}. The swarm is closer to losing its quorum."
           remedy: Find them with `pyswarm node ls`, and run `pyswarm doctor` on each.
@@ -136,7 +136,11 @@ groups:
           remedy: Read `pyswarm service why {{ $labels.service }}` and `pyswarm service logs {{ $labels.service }}`.
 
       - alert: PyswarmServiceDown
-        expr: max by (service, stack) (pyswarm_service_replicas_healthy == 0 and pyswarm_service_replicas_desired > 0)
+        expr: |-
+          max by (service, stack) (
+            pyswarm_service_replicas_healthy == 0 and pyswarm_service_replicas_desired > 0
+            unless pyswarm_service_replicas_excused >= pyswarm_service_replicas_desired
+          )
         for: 2m
         keep_firing_for: 1m
         labels: {severity: critical}
@@ -145,7 +149,11 @@ groups:
           remedy: "`pyswarm service why {{ $labels.service }}` says why its tasks wait or fail."
 
       - alert: PyswarmServiceDegraded
-        expr: max by (service, stack) (pyswarm_service_replicas_desired - pyswarm_service_replicas_healthy) > 0
+        expr: |-
+          max by (service, stack) (
+            pyswarm_service_replicas_desired - pyswarm_service_replicas_healthy
+            unless pyswarm_service_replicas_excused >= pyswarm_service_replicas_desired - pyswarm_service_replicas_healthy
+          ) > 0
         for: 10m
         keep_firing_for: 1m
         labels: {severity: warning}

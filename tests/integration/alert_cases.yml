@@ -155,6 +155,10 @@ tests:
       - {series: 'pyswarm_service_replicas_healthy{instance="m1",service="web"}', values: 2x11}
       - {series: 'pyswarm_service_replicas_desired{instance="m1",service="db"}', values: 1x11}
       - {series: 'pyswarm_service_replicas_healthy{instance="m1",service="db"}', values: 1x7 0x3}
+      - {series: 'pyswarm_service_replicas_excused{instance="m1",service="db"}', values: 0x11}
+      - {series: 'pyswarm_service_replicas_desired{instance="m1",service="slow"}', values: 1x11}
+      - {series: 'pyswarm_service_replicas_healthy{instance="m1",service="slow"}', values: 0x11}
+      - {series: 'pyswarm_service_replicas_excused{instance="m1",service="slow"}', values: 1x11}
     promql_expr_test:
       - expr: *firing
         eval_time: 11m

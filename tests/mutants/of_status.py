@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _CALLS = "component/manager/monitoring/test_status_calls.py"
 _CAUSES = "unit/manager/monitoring/status/test_status_causes.py"
+_SHORTFALL = "unit/manager/monitoring/status/test_status_shortfall.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -45,6 +46,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "return len(failures) < 2 or",
         "return True or",
         "unit/manager/monitoring/status/test_status_services.py",
+    ),
+    safeguard(
+        "status-is-healthy-for-an-unknown-cause",
+        "a service that lacks ready tasks for too long is an error, whatever the cause",
+        "service_problem",
+        "if overdue or has_failed",
+        "if has_failed",
+        _SHORTFALL,
+    ),
+    safeguard(
+        "status-shows-a-nodes-error-to-all-users",
+        "a user who is limited to stacks does not get the last error of a task's node",
+        "_own_problem",
+        "() if facts.is_limited else facts.failures",
+        "facts.failures",
+        _SHORTFALL,
     ),
     safeguard(
         "alerts-reach-a-stranger-on-telegram",

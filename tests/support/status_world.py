@@ -77,6 +77,7 @@ def task(of: Service, status: TaskStatus, *, age_s: float = 3600, on: str = "h1"
     return Task(
         id=f"{of.id}-{age_s}",
         created_at=ago(age_s),
+        updated_at=max(ago(age_s), status.ended_at or status.timestamp),
         service_id=of.id,
         service_name=of.spec.name,
         slot=1,
@@ -89,6 +90,12 @@ def task(of: Service, status: TaskStatus, *, age_s: float = 3600, on: str = "h1"
 
 def running(of: Service, *, age_s: float = 3600, **fields: Any) -> Task:
     return task(of, TaskStatus(state=TaskState.RUNNING, running_since=ago(age_s)), age_s=age_s, **fields)
+
+
+def starting(of: Service, *, age_s: float, for_s: float | None = None) -> Task:
+    """Returns a task whose container has run ``for_s``, by default since its creation, and is not ready yet."""
+    status = TaskStatus(ago(for_s or age_s), TaskState.STARTING, container_status=ContainerStatus(pid=1))
+    return task(of, status, age_s=age_s)
 
 
 def unplaced(of: Service, *, age_s: float = 60) -> Task:

@@ -1,7 +1,5 @@
 """Counts how many tasks of a service run and should run, as lists of services show it. Pure."""
 
-from collections import Counter
-
 from pyswarm.common.types import NodeState, Service, ServiceStatus, Task, TaskState
 from pyswarm.manager.consensus.state.view import View
 
@@ -14,12 +12,12 @@ def status_of(view: View, service: Service) -> ServiceStatus:
     """
     run = None if service.job_status is None else service.job_status.job_iteration.index
     tasks = [task for task in view.tasks.by_service(service.id) if run is None or task.job_iteration == run]
-    states = Counter(task.status.state for task in tasks)
+    completed = sum(t.status.state is TaskState.COMPLETE for t in tasks) if service.spec.mode.is_job else 0
     return ServiceStatus(
         service_id=service.id,
         running_tasks=sum(task.is_serving and is_on_live_node(view, task) for task in tasks),
         desired_tasks=_desired(view, service, tasks),
-        completed_tasks=states[TaskState.COMPLETE] if service.spec.mode.is_job else 0,
+        completed_tasks=completed,
     )
 
 

@@ -24,7 +24,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.status import Problem
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.status.nodes import INACTIVE_PROBLEM_ID
-from pyswarm.manager.monitoring.status.slots import has_given_up
+from pyswarm.manager.monitoring.status.shortfall import has_given_up
 from pyswarm.manager.resources.domains.tasks import is_stopped
 
 

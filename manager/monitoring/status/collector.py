@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import islice
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -35,6 +35,7 @@ from pyswarm.manager.monitoring.status.own_failures import CHECKS_PART, NodeFail
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
+from pyswarm.manager.monitoring.status.unsent import unsent_path_reports
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.images.saving import SavingNeed
@@ -42,7 +43,10 @@ from pyswarm.manager.tasks.rebalance.moves import would_help
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
 from pyswarm.manager.volume_data.operations.progress import ProgressOf
+from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.recovery.loss_wording import visible_part
+
+T = TypeVar("T")
 
 #: The time between two rounds in which the leader computes the status unasked, to note when problems began.
 ROUND_S = 10.0
@@ -122,6 +126,9 @@ class StatusCollector:
         self._first_seen: dict[tuple[str, Severity], datetime] = {}
         self._promotions: dict[str, datetime] = {}
         self._leaderless_since: datetime | None = None
+        self._last_usage: Mapping[str, NodeUsage] = {}
+        self._last_offsets_s: Mapping[str, float] = {}
+        self._unsent_paths: PathReports = {}
 
     async def run(self) -> None:
         """Asks the nodes and computes the status at regular intervals while this manager leads, until
@@ -142,6 +149,7 @@ class StatusCollector:
                     self._observer.forget()
                     self.domains.forget()
                     self._first_seen, self._promotions = {}, {}
+                    self._last_usage, self._last_offsets_s, self._unsent_paths = {}, {}, {}
         finally:
             await self.tails.stop()
 
@@ -246,6 +254,11 @@ class StatusCollector:
         if no_leader is None:
             with checks.running(Check.HOST_LOSSES):
                 loss_plans = [visible_part(plan, view) for plan in await self.losses.recent()]
+        self._last_usage = _with_last_known(self._store.view, self._node_usage(), self._last_usage)
+        self._last_offsets_s = _with_last_known(self._store.view, self._clock_offsets_s(), self._last_offsets_s)
+        path_reports = self.losses.facts().path_infos if no_leader is None else {}
+        with checks.running(Check.UNSENT_DATA):
+            self._unsent_paths = unsent_path_reports(self._store.view, path_reports, self._unsent_paths)
         facts = StatusFacts(
             now,
             services,
@@ -255,7 +268,7 @@ class StatusCollector:
             observer.failed_paths,
             observer.usages,
             self._first_seen,
-            self._node_usage(),
+            self._last_usage,
             observer.firewall_faults,
             loss_plans,
             # Tasks get an image from a backup store too.
@@ -269,8 +282,9 @@ class StatusCollector:
             exposed=observer.exposed,
             # A user who is limited to stacks is not told about the containers of others.
             outdated_uses=observer.outdated_uses if view is self._store.view else {},
-            clock_offsets_s=self._clock_offsets_s(),
-            path_reports=self.losses.facts().path_infos if no_leader is None else {},
+            clock_offsets_s=self._last_offsets_s,
+            path_reports=path_reports,
+            unsent_paths=self._unsent_paths,
             availability=self.domains.availability,
             # The engine's error may name the volumes of any stack.
             keeper_faults=observer.keeper_faults if view is self._store.view else {},
@@ -310,6 +324,12 @@ class StatusCollector:
                     found[task.service_id] = why_task(task, snapshot)
                 await slices.pause()
         return found
+
+
+def _with_last_known(view: View, present: Mapping[str, T], earlier: Mapping[str, T]) -> Mapping[str, T]:
+    """Returns the nodes' ``present`` values by node ID, and the ``earlier`` value of each node that has none."""
+    silent_ids = (node_id for node_id in earlier.keys() - present.keys() if node_id in view.nodes)
+    return {**present, **{node_id: earlier[node_id] for node_id in silent_ids}}
 
 
 def _awaits_showing_key(store: Store) -> bool:

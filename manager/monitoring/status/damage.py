@@ -95,7 +95,7 @@ def _trash_problems(view: View) -> Iterator[Problem]:
     if whole_view(view) is not view:
         return
     for node in view.nodes.values():
-        if (space := node.description.volume_space) is None or node.status.is_away:
+        if (space := node.description.volume_space) is None:
             continue
         for loss in space.trash_losses:
             yield Problem(

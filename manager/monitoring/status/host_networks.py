@@ -17,6 +17,7 @@ from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
+from pyswarm.manager.monitoring.status.missing_nodes import last_known
 from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.tasks.scheduler.routes import SwarmRoutes, keeps_network_up
 
@@ -34,6 +35,11 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
         node = view.nodes.get(node_id)
         if node is not None and node.status.state is NodeState.READY:
             ready.append((node, report))
+        if node is not None and report.unloadable_ruleset:
+            yield (
+                set(),
+                last_known(node, _ruleset_problem(node, one_line(report.unloadable_ruleset, _MAX_PATH_CHARS))),
+            )
     for problem in _covered_networks(view):
         yield set(), problem
     contested: set[str] = set()
@@ -53,8 +59,6 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             yield {node.id}, _diversion_problem(node, report.diverting_device)
         if report.ipv6_faults:
             yield set(), ipv6_port_problem(node, report.ipv6_faults)
-        if report.unloadable_ruleset:
-            yield set(), _ruleset_problem(node, one_line(report.unloadable_ruleset, _MAX_PATH_CHARS))
 
 
 def _covered_networks(view: View) -> Iterator[Problem]:

@@ -22,6 +22,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.reserve import BESIDE_RESERVE
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
+from pyswarm.manager.monitoring.status.missing_nodes import last_known
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volume_records.dataset import only_project
@@ -234,16 +235,12 @@ def _advice_if_gone(
 
 
 def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) -> Iterator[Problem]:
-    """Yields the problems of a node that is not down, such as overdue heartbeats. Only a full disk is an error.
+    """Yields the problems that a node reports about itself. Only a full disk is an error.
 
     ``is_unreachable`` says that the node is a manager which the leader does not reach.
     """
     description, name = node.description, node.display_name
-    if node.status.is_suspect:
-        cause = "The managers get no heartbeats from it. It keeps its tasks for now, as its host may only be slow."
-        remedy = f"Check the load, the memory and the network of {name}."
-        title, since = f"Node {name} is disconnected", node.status.since
-        yield _problem(node, "/heartbeats", title, cause, remedy, since=since, severity=Severity.WARNING)
+    yield from (last_known(node, problem) for problem in _disk_problems(node, usage))
     if node.status.state is not NodeState.READY:
         return
     doctor = f"Run 'pyswarm doctor' on {name}."
@@ -267,6 +264,10 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         )
     for aspect, title, cause, remedy in found:
         yield _problem(node, f"/{aspect}", title, cause, remedy, severity=Severity.WARNING)
+
+
+def _disk_problems(node: Node, usage: NodeUsage | None) -> Iterator[Problem]:
+    name = node.display_name
     if cause := _lack_of_space(node, usage):
         severity, state = Severity.WARNING, "nearly full"
         if usage is not None and _is_exhausted(usage):

@@ -7,6 +7,7 @@ volumes are, which data the nodes have kept after a failover, and which containe
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice
+from typing import TypeVar
 
 import msgspec
 
@@ -26,6 +27,8 @@ from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent
 from pyswarm.proto.queries import FOREIGN_USE, KEEPER_FAULT, LIST_VOLUMES, NETWORK_PATHS
+
+T = TypeVar("T")
 
 #: How many nodes are asked about their network in one round, taking turns. Each node probes all other nodes, so a
 #: few are enough to find a host that is cut off. Up to as many again are asked because of the last round's
@@ -49,7 +52,8 @@ _MAC_CHARS = 17
 class NodeObserver:
     """Asks the nodes in rounds about their network faults and volumes, and keeps the last results for the status.
 
-    Only the leader calls ``observe``, which may raise NotLeader.
+    A node that is away or does not answer keeps its last results. Only the leader calls ``observe``, which may
+    raise NotLeader.
     """
 
     def __init__(self, store: Store, queries: QueryBroker, clock: Clock) -> None:
@@ -89,7 +93,9 @@ class NodeObserver:
         """Returns the nodes that have just come back, and of whose unsent data ``unsent`` may have only a part."""
         now, nodes = timestamp(self._clock.now()), self._store.view.nodes.values()
         return {
-            node.id for node in nodes if abs(now - (node.status.since or EPOCH)) < _RENAMING_TIME
+            node.id
+            for node in nodes
+            if abs(now - (node.status.since or EPOCH)) < _RENAMING_TIME and not node.status.is_away
         } - self._renamed_ids
 
     async def observe(self) -> None:
@@ -104,16 +110,20 @@ class NodeObserver:
         self.keeper_faults = await self._ask_keeper_faults()
 
     async def _ask_keeper_faults(self) -> dict[str, str]:
-        """Asks the nodes whose turn it is, and those with a fault. A ready node that is silent keeps its fault."""
+        """Asks the nodes whose turn it is, and those with a fault."""
         node_ids = [node.id for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         if not node_ids:
-            return {}
-        requests = dict.fromkeys([*self._in_turn(node_ids), *islice(self.keeper_faults, SAMPLE_NODES)])
+            return self.keeper_faults
+        faulty_ids = filter(self.keeper_faults.__contains__, node_ids)
+        requests = dict.fromkeys([*self._in_turn(node_ids), *islice(faulty_ids, SAMPLE_NODES)])
         answers = await self._queries.ask_all(KEEPER_FAULT, requests, at_most_s=_TIMEOUT_S)
-        faults = {**self.keeper_faults, **answers.replies}
-        return {
-            node_id: one_line(faults[node_id], 2 * _MAX_ERROR_CHARS) for node_id in node_ids if faults.get(node_id)
-        }
+        faults = self._of_members({**self.keeper_faults, **answers.replies})
+        return {node_id: one_line(fault, 2 * _MAX_ERROR_CHARS) for node_id, fault in faults.items()}
+
+    def _of_members(self, by_node_id: Mapping[str, T]) -> dict[str, T]:
+        """Returns the results that are not empty, and whose nodes are still in the swarm."""
+        nodes = self._store.view.nodes
+        return {node_id: found for node_id, found in by_node_id.items() if found and node_id in nodes}
 
     def _in_turn(self, node_ids: list[str]) -> list[str]:
         """Returns those of the nodes whose turn it is to be asked."""
@@ -124,9 +134,10 @@ class NodeObserver:
         view = self._store.view
         requests: dict[str, list[str]] = {}
         for volume, copy in outdated_copies(view):
-            if not is_gone(view, copy.node_id):
-                requests.setdefault(copy.node_id, []).append(volume.spec.name)
-        return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
+            requests.setdefault(copy.node_id, []).append(volume.spec.name)
+        known = {node_id: uses for node_id, uses in self.outdated_uses.items() if node_id in requests}
+        requests = {node_id: names for node_id, names in requests.items() if not is_gone(view, node_id)}
+        return {**known, **(await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies}
 
     async def _ask_failed_paths(self) -> list[FailedPath]:
         """Asks a sample of the nodes for the results of their probes to the other nodes, and returns the failing
@@ -167,10 +178,16 @@ class NodeObserver:
         ]
 
     def _keep_faults_of(self, node_ids: Sequence[str]) -> None:
-        """Forgets the faults of the firewalls and host networks of all nodes except these."""
-        faults, networks = self.firewall_faults, self.host_networks
+        """Forgets the faults of the firewalls and host networks of all nodes except these. The fault of a saved
+        ruleset is kept, because it outlasts a reboot.
+        """
+        faults, networks = self.firewall_faults, self._of_members(self.host_networks)
         self.firewall_faults = {node_id: faults[node_id] for node_id in node_ids if node_id in faults}
-        self.host_networks = {node_id: networks[node_id] for node_id in node_ids if node_id in networks}
+        self.host_networks = {
+            node_id: paths.HostNetwork(unloadable_ruleset=network.unloadable_ruleset)
+            for node_id, network in networks.items()
+            if network.unloadable_ruleset
+        } | {node_id: networks[node_id] for node_id in node_ids if node_id in networks}
 
     def _next_sample(self, ready_ids: list[str]) -> tuple[str, ...]:
         """Returns the IDs of the nodes to ask about their network in this round: the ready nodes whose turn it is,
@@ -204,10 +221,11 @@ class NodeObserver:
                 self.firewall_faults[node_id] = one_line("; ".join(report.firewall_faults), 2 * _MAX_ERROR_CHARS)
 
     async def _ask_usages(self) -> dict[str, VolumeUsage]:
-        node_ids = dict.fromkeys(node.id for node, _ in nearly_full(self._store.view))
+        full = list(nearly_full(self._store.view))
+        node_ids = dict.fromkeys(node.id for node, _ in full if not node.status.is_away)
         requests = dict.fromkeys(islice(node_ids, SAMPLE_NODES), VolumeQuery())
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
-        usages: dict[str, VolumeUsage] = {}
+        usages = {volume.id: self.usages[volume.id] for _, volume in full if volume.id in self.usages}
         for node_id, listed in answers.replies.items():
             usages |= {
                 volume_id(node_id, volume.name): volume.usage for volume in listed if volume.usage is not None
@@ -229,14 +247,15 @@ class NodeObserver:
         requests = dict.fromkeys(sorted(due, key=self._listed_at.__getitem__)[:SAMPLE_NODES], VolumeQuery())
         self._listed_at |= dict.fromkeys(requests, now)
         named = (volume for volume in view.volumes.values() if not is_path(volume.spec.name))
-        without_outdated = up.keys() - {copy.node_id for volume in named for copy in volume.outdated}
+        with_outdated = {copy.node_id for volume in named for copy in volume.outdated}
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         for node_id, listed in answers.replies.items():
             self.unsent[node_id] = listed_unsent(view, node_id, listed)
             self.exposed[node_id] = [info for info in listed if info.is_unsheltered or info.is_name_taken]
-        self._renamed_ids = self._renamed_ids.union(answers.replies) & without_outdated
-        self.exposed = {node_id: found for node_id, found in self.exposed.items() if found and node_id in up}
-        self.unsent = {node_id: found for node_id, found in self.unsent.items() if found and node_id in up}
+        self._renamed_ids = set(filter(view.nodes.get, self._renamed_ids.union(answers.replies) - with_outdated))
+        self.exposed, self.unsent = (
+            self._of_members(found if view.volumes else {}) for found in (self.exposed, self.unsent)
+        )
 
 
 def _failed_paths_from(

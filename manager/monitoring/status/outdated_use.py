@@ -12,6 +12,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.missing_nodes import last_known
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.moved_out import can_move_out, is_used_by_compose
@@ -35,7 +36,7 @@ def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse
             continue
         if is_used_by_compose(volume, report, view.services.get) and can_move_out(view, volume):
             continue  # the swarm is about to let go of this volume
-        problem = _problem(node, name, containers)
+        problem = last_known(node, _problem(node, name, containers))
         problems[problem.id] = problem
     yield from problems.values()
 

@@ -3,19 +3,18 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from pyswarm.common.text import abridged
-from pyswarm.common.types import NodeState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.missing_nodes import last_known
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.tasks.images.saving import SavingNeed
 
 
 def keeper_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem]:
-    """Yields a warning for each ready node whose keeper cannot start. ``faults`` has the errors by node ID."""
+    """Yields a warning for each node whose keeper cannot start. ``faults`` has the errors by node ID."""
     for node_id, fault in faults.items():
-        node = view.nodes.get(node_id)
-        if node is not None and node.status.state is NodeState.READY:
-            yield Problem(
+        if (node := view.nodes.get(node_id)) is not None:
+            problem = Problem(
                 id=f"node/{node.id}/keeper",
                 severity=Severity.WARNING,
                 kind="node",
@@ -25,6 +24,7 @@ def keeper_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem]:
                 detail=fault,
                 remedy="Fix the engine's error, and prune no volumes there until this warning is gone.",
             )
+            yield last_known(node, problem)
 
 
 def unsaved_image_problems(view: View, unmet: Collection[SavingNeed]) -> Iterator[Problem]:

@@ -13,6 +13,8 @@ The checks run in three groups, and the group decides whether a problem can expl
 
 The rules for the result:
 
+- A service that lacks ready tasks for too long is an error, whatever the cause (``shortfall.py``). So is a node or
+  manager that is missing.
 - A problem that explains a service's trouble is an error, whatever its own severity.
 - A drained or paused node is a problem only while a service waits for it.
 - Errors come before warnings. Then problems are sorted by kind, the nearest to the root cause first, and then by
@@ -33,7 +35,6 @@ from pyswarm.common.types import (
     Node,
     NodeAvailability,
     NodeState,
-    Service,
     TaskDiagnosis,
     Volume,
     VolumeInfo,
@@ -44,16 +45,11 @@ from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
     ClearTraffic,
     IgnoredLimits,
-    ManagerCount,
-    NodeCount,
     OpenPort,
     Problem,
     ProblemSubject,
-    ServiceCount,
     Severity,
-    Summary,
     SwarmStatus,
-    TaskCount,
     Unprotected,
 )
 from pyswarm.common.types.usage import NodeUsage
@@ -72,6 +68,7 @@ from pyswarm.manager.monitoring.status.hanging_steps import hanging_steps
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.ignored_limits import ignored_limits
 from pyswarm.manager.monitoring.status.missing_images import missing_images
+from pyswarm.manager.monitoring.status.missing_nodes import as_error_if_lasting, last_known, silence_problems
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.newer_images import image_notices
 from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
@@ -84,6 +81,7 @@ from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_tr
 from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
 from pyswarm.manager.monitoring.status.subjects import subjects_of
+from pyswarm.manager.monitoring.status.summary import conditions_of, node_counts, summary_of
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
 from pyswarm.manager.monitoring.status.takeover import undo_offer
 from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problems
@@ -93,8 +91,9 @@ from pyswarm.manager.monitoring.status.unsent import unsent_problems
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.availability import Availability
-from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
+from pyswarm.manager.resources.volume_records.stranded import is_needed, stranded_volumes
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
+from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
 from pyswarm.manager.tasks.images.saving import SavingNeed
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -155,6 +154,8 @@ class StatusFacts:
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
     path_reports: PathReports = field(default_factory=dict)
+    #: The last answers about the paths with unsent data, also of nodes that are away.
+    unsent_paths: PathReports = field(default_factory=dict)
     #: Whether each service's domains are available to visitors, by the service's ID.
     availability: Mapping[str, Availability] = field(default_factory=dict)
     #: Why the keeper of each node's volumes cannot start, by node ID.
@@ -200,11 +201,15 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
     )
     listed = tuple(problems[:MAX_PROBLEMS])
     undo = undo_offer(view, facts.now, has_leader=facts.no_leader is None)
+    broken.update(service.spec.name for service in checks.unexamined.values())
+    counts = node_counts(view, causes.outages.keys(), causes.retired.keys(), facts.unreachable_managers)
+    drained = (node for node in causes.retired.values() if node.id not in causes.outages)
     return SwarmStatus(
         healthy=all(problem.severity is not Severity.ERROR for problem in problems),
         stale=facts.no_leader is not None,
         time=facts.now,
-        summary=_summary(view, facts, broken, checks.unexamined.values()),
+        summary=summary_of(counts, facts.services, broken),
+        conditions=conditions_of(facts.services, broken, drained),
         problems=listed,
         omitted=len(problems) - len(listed),
         subjects={problem.id: subjects[problem.id] for problem in listed if problem.id in subjects},
@@ -239,7 +244,9 @@ def _checks_with_leader(view: View, facts: StatusFacts) -> _Checklist:
         Check.UNRESTORABLE_PATHS: lambda: unrestorable_problems(view, facts.path_reports),
         Check.ZONES: lambda: zone_problems(view),
         Check.LOST_HISTORY: lambda: history_problems(view, facts.now),
-        Check.UNSENT_DATA: lambda: unsent_problems(view, facts.unsent, facts.path_reports, facts.renaming_ids),
+        Check.UNSENT_DATA: lambda: unsent_problems(
+            view, facts.unsent, {**facts.unsent_paths, **facts.path_reports}, facts.renaming_ids
+        ),
         Check.SET_ASIDE_VOLUMES: lambda: set_aside_problems(view, facts.exposed),
         Check.OUTDATED_COPIES: lambda: outdated_use_problems(view, facts.outdated_uses),
         Check.KEEPERS: lambda: keeper_problems(view, facts.keeper_faults),
@@ -321,7 +328,9 @@ def _own_problem(
     """
     if of_image is not None and of_image.severity is Severity.ERROR:
         return of_image
-    return service_problem(view, health, facts.placements.get(health.service.id), facts.now) or of_image
+    # The error of a node's part may name the objects of any stack.
+    failures = () if facts.is_limited else facts.failures
+    return service_problem(view, health, facts.placements.get(health.service.id), facts.now, failures) or of_image
 
 
 def _with_affected_and_since(problem: Problem, affected: Sequence[str], facts: StatusFacts) -> Problem:
@@ -341,22 +350,6 @@ def _rank(problem: Problem) -> tuple[bool, int, datetime, str]:
     return problem.severity is not Severity.ERROR, _KINDS.index(problem.kind), problem.since or EPOCH, problem.id
 
 
-def _summary(view: View, facts: StatusFacts, broken: Set[str], unexamined: Iterable[Service]) -> Summary:
-    unknown = {service.spec.name for service in unexamined}
-    names = unknown.union(health.service.spec.name for health in facts.services)
-    ready = sum(node.status.state is NodeState.READY for node in view.nodes.values())
-    managers = len(view.nodes.managers())
-    counts = [health.counts for health in facts.services if not health.service.spec.mode.is_job]
-    # During an update a service may have more tasks than it needs, which must not hide what another one lacks.
-    running = sum(min(count.running_tasks, count.desired_tasks) for count in counts)
-    return Summary(
-        NodeCount(ready, len(view.nodes)),
-        ManagerCount(managers - len(facts.unreachable_managers), managers),
-        ServiceCount(len(names - broken - unknown), len(names)),
-        TaskCount(running, sum(count.desired_tasks for count in counts)),
-    )
-
-
 class _RootCauses:
     """Finds the problems of nodes, networks and volumes, and tells which of these problems explains a service's
     trouble.
@@ -365,16 +358,18 @@ class _RootCauses:
     def __init__(self, view: View, facts: StatusFacts, checks: Checks) -> None:
         self._view = view
         self._by_id = {health.service.id: health for health in facts.services}
-        #: These four map what is broken to the ID of its problem. ``_outages`` is by the ID of a node that has an
+        #: These four map what is broken to the ID of its problem. ``outages`` is by the ID of a node that has an
         #: outage, and ``_tunnels`` by that of a node that a fault of a tunnel or of a host's network concerns.
         #: ``_stranded`` and ``_full`` are by the service ID and slot whose volume is out of reach or missing, or
         #: full.
-        self._outages: dict[str, str] = {}
+        self.outages: dict[str, str] = {}
         self._tunnels: dict[str, str] = {}
         self._stranded: dict[tuple[str, int], str] = {}
         self._full: dict[tuple[str, int], str] = {}
         #: The problem of each slot in which a step of a task hangs, by the service's ID and the slot's key.
         self._stuck: dict[tuple[str, int | str], str] = {}
+        #: The workers that are down on purpose, by ID.
+        self.retired: dict[str, Node] = {}
         checklist: _Checklist = {
             Check.LEADER: lambda: self._leader_problems(facts),
             Check.NODES: lambda: self._node_problems(facts),
@@ -417,13 +412,18 @@ class _RootCauses:
             if is_unreachable and facts.no_leader is not None and not facts.no_leader.is_elected:
                 self._note_outage(node.id, kept, nodes.LEADER_PROBLEM_ID)
                 continue
-            yield from nodes.node_warnings(node, facts.node_usage.get(node.id), is_unreachable=is_unreachable)
+            for warning in nodes.node_warnings(node, facts.node_usage.get(node.id), is_unreachable=is_unreachable):
+                yield as_error_if_lasting(warning, facts.first_seen, facts.now) if is_unreachable else warning
+            if node.status.state is not NodeState.READY:
+                yield from silence_problems(node, facts.now)
+                if is_down_on_purpose(node, has_data=any(is_needed(view, volume) for volume in kept)):
+                    self.retired[node.id] = node
             if (problem := nodes.outage(view, node, kept, plans.get(node.id))) is not None:
                 self._note_outage(node.id, kept, problem.id)
                 yield problem
 
     def _note_outage(self, node_id: str, stranded: Sequence[Volume], problem_id: str) -> None:
-        self._outages[node_id] = problem_id
+        self.outages[node_id] = problem_id
         for volume in stranded:
             self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
 
@@ -451,7 +451,7 @@ class _RootCauses:
 
     def _space_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         for node, volume in volumes.nearly_full(self._view):
-            problem = volumes.space_problem(self._view, node, volume, facts.usages)
+            problem = last_known(node, volumes.space_problem(self._view, node, volume, facts.usages))
             if problem.severity is Severity.ERROR:
                 self._full |= {(claim.service_id, claim.slot): problem.id for claim in volume.claims}
             yield problem
@@ -485,7 +485,7 @@ class _RootCauses:
         """
         task = trouble.task
         slot = (task.service_id, task.slot)
-        if root := self._stranded.get(slot) or self._outages.get(task.node_id):
+        if root := self._stranded.get(slot) or self.outages.get(task.node_id):
             return root
         if root := self._stuck.get((task.service_id, task.slot_key)):
             return root
@@ -507,14 +507,14 @@ class _RootCauses:
         comes first, because a drain is intended. The drained or paused nodes that the service waits for are added
         to ``awaited``, so that the status can name them.
         """
-        if not self._outages and not self._inactive:
+        if not self.outages and not self._inactive:
             return ""
         fitness, root = Fitness(health.service, {}), ""
         for node in self._view.nodes.values():
             if node.spec.availability is NodeAvailability.ACTIVE and fitness.matches(node):
-                if node.id not in self._outages:
+                if node.id not in self.outages:
                     return ""
-                root = root or self._outages[node.id]
+                root = root or self.outages[node.id]
         if root:
             return root
         fitting = {node.id: node for node in self._inactive if fitness.matches(node)}

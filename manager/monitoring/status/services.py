@@ -1,14 +1,12 @@
 """Examines the tasks of a service, and describes the service's problem for the status. Pure."""
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
-from pyswarm.common.services.start_times import START_GRACE
-from pyswarm.common.services.task_texts import split_note
 from pyswarm.common.services.update_messages import split_at_quotes
 from pyswarm.common.types import (
     EPOCH,
@@ -20,21 +18,24 @@ from pyswarm.common.types import (
     TaskState,
     UpdateStatus,
 )
-from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.types.status import Condition, Problem, Severity
 from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.consensus.state.taskhistory import update_despite_pause
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure, explain_unready
+from pyswarm.manager.monitoring.status.missing_tasks import explain_missing
 from pyswarm.manager.monitoring.status.open_ports import ignored_label
+from pyswarm.manager.monitoring.status.own_failures import NodeFailure
+from pyswarm.manager.monitoring.status.shortfall import Shortfall, has_given_up, shortfall_of
 from pyswarm.manager.monitoring.status.slots import (
     PLACEMENT_GRACE,
     SlotTrouble,
     Symptom,
-    has_given_up,
     is_recovering,
     schedule_troubles,
     slot_troubles,
+    trouble_order,
 )
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
@@ -43,7 +44,7 @@ from pyswarm.manager.tasks.orchestrator.details import ended_as_meant, ended_una
 from pyswarm.manager.tasks.orchestrator.dirty import has_other_build
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
-from pyswarm.manager.tasks.orchestrator.why import why_no_node, why_slot
+from pyswarm.manager.tasks.orchestrator.why import why_no_node
 
 #: For how long an automatic rollback is reported, unless the service is updated sooner.
 ROLLBACK_NOTICE = timedelta(days=1)
@@ -53,12 +54,14 @@ class ServiceHealth(NamedTuple):
     """The result of examining one service: its counts of tasks, and in ``troubles`` its replicas (slots) that are
     in trouble, for example because their tasks fail or find no node.
 
-    ``no_node`` says why a global service has no task at all, and is otherwise empty.
+    ``shortfall`` is the verdict on the tasks that it lacks, which the troubles explain. ``no_node`` says why a
+    global service has no task at all, and is otherwise empty.
     """
 
     service: Service
     counts: ServiceStatus
     troubles: list[SlotTrouble]
+    shortfall: Shortfall = Shortfall()
     no_node: str = ""
 
     @property
@@ -71,7 +74,7 @@ class ServiceHealth(NamedTuple):
         """Whether the service is in trouble and has no running task, or is a job in trouble, so that the services
         that depend on it cannot work.
         """
-        is_in_trouble = bool(self.troubles or self.no_node)
+        is_in_trouble = bool(self.troubles or self.no_node or self.shortfall.overdue)
         return is_in_trouble and (self.service.spec.mode.is_job or not self.counts.running_tasks)
 
 
@@ -80,44 +83,62 @@ def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
     example because their tasks fail or find no node. A stopped service has no troubles.
     """
     counts = status_of(view, service)
-    owner_name = service.spec.task_template.pyswarm.network_service
-    owner = view.services.by_name(owner_name) if owner_name else None
-    # Stopping a service stops its sidecars too.
-    if service.stopped is not None or (owner is not None and owner.stopped is not None):
-        return ServiceHealth(service, counts, [])
+    shortfall = shortfall_of(view, service, counts, now)
+    if shortfall.condition is Condition.STOPPED:
+        return ServiceHealth(service, counts, [], shortfall)
     is_empty = service.spec.mode.is_global and not counts.desired_tasks and not counts.completed_tasks
     is_late = is_empty and now - service.updated_at > PLACEMENT_GRACE
     no_node = why_no_node(service, list(view.nodes.values())) if is_late else ""
     troubles = slot_troubles(view, service, now) or schedule_troubles(view, service, now)
-    return ServiceHealth(service, counts, troubles, no_node)
+    return ServiceHealth(service, counts, _with_missing(troubles, shortfall), shortfall, no_node)
+
+
+def _with_missing(troubles: list[SlotTrouble], shortfall: Shortfall) -> list[SlotTrouble]:
+    """Returns the troubles together with one for each overdue replica that none of them explains."""
+    if not shortfall.overdue:
+        return troubles
+    explained = {trouble.task.slot_key for trouble in troubles if trouble.symptom < Symptom.MISSING}
+    missing = [
+        SlotTrouble(Symptom.MISSING, gap.task, gap.since)
+        for gap in shortfall.overdue
+        if gap.task is not None and gap.task.slot_key not in explained
+    ]
+    return sorted([*troubles, *missing], key=trouble_order)
 
 
 def service_problem(
-    view: View, health: ServiceHealth, placement: TaskDiagnosis | None, now: datetime
+    view: View,
+    health: ServiceHealth,
+    placement: TaskDiagnosis | None,
+    now: datetime,
+    failures: Sequence[NodeFailure] = (),
 ) -> Problem | None:
     """Returns the service's most important problem, or None if it has no problem. ``placement`` is the scheduler's
-    explanation of why it finds no node for a task of the service, if there is such a task.
+    explanation of why it finds no node for a task of the service, if there is such a task. ``failures``
+    are the errors of pyswarm's own parts that the caller may see.
     """
-    service = health.service
+    service, overdue = health.service, health.shortfall.overdue
     if health.troubles:
         repaired_at = _dependencies_started_at(view, service)
         acute = [trouble for trouble in health.troubles if not is_recovering(trouble, repaired_at, now)]
         trouble = (acute or health.troubles)[0]
-        severity = Severity.ERROR if acute and trouble.symptom < Symptom.SLOW else Severity.WARNING
-        # Visitors do not care why a start takes so long.
-        is_missed = bool(service.endpoint.domains) or trouble.symptom is Symptom.UNREADY
-        is_site_down = is_missed and not health.counts.running_tasks
-        if rollback.is_halted(service) or is_site_down or _lacks_replacement(view, health, now):
-            severity = Severity.ERROR
-        explanation = _explain(view, service, trouble, placement, now)
+        has_failed = bool(acute) and trouble.symptom < Symptom.UNREADY
+        severity = Severity.ERROR if overdue or has_failed or rollback.is_halted(service) else Severity.WARNING
+        explanation = _explain(view, service, trouble, placement) or explain_missing(
+            view, service, trouble.task, _lack(health), failures, now
+        )
         explanation = _with_lost_settings(
             view, service, _with_context(health, trouble.task, explanation, placement)
         )
-        if not acute:
+        if not acute and not overdue:
             explanation = explanation._replace(what="runs again after repeated failures")
         return _problem(service, explanation, trouble.since, next(iter(trouble.failures), None), severity)
     if health.no_node:
         return _problem(service, _explain_no_node(view, service, health.no_node), service.updated_at)
+    if overdue:
+        return _problem(
+            service, explain_missing(view, service, None, _lack(health), failures, now), overdue[0].since
+        )
     if ignored := ignored_label(service):
         return _problem(service, ignored, None, severity=Severity.WARNING)
     return _update_problem(view, service, now)
@@ -128,7 +149,7 @@ def failure_problem(view: View, service: Service, slots: Container[int | str], n
     service's failed update. Returns None if there is no such problem.
     """
     health = examine(view, service, now)
-    if not health.troubles:
+    if all(trouble.symptom is Symptom.MISSING for trouble in health.troubles):
         return _update_problem(view, service, now)
     troubles = [
         trouble
@@ -138,29 +159,11 @@ def failure_problem(view: View, service: Service, slots: Container[int | str], n
     return service_problem(view, health._replace(troubles=troubles), None, now) if troubles else None
 
 
-def _lacks_replacement(view: View, health: ServiceHealth, now: datetime) -> bool:
-    """Returns whether a replica (slot) that has run before has no running task, and its next task is stuck."""
-    if health.service.spec.mode.is_job:
-        return False
-    for trouble in health.troubles:
-        if trouble.symptom not in (Symptom.SLOW, Symptom.UNREADY) or not _is_stuck(trouble.task, now):
-            continue
-        tasks = view.tasks.by_slot(health.service.id, trouble.task.slot_key)
-        has_run = trouble.task.restarts > 0 or any(task.status.running_since is not None for task in tasks)
-        if has_run and not any(task.is_serving for task in tasks):
-            return True
-    return False
-
-
-def _is_stuck(task: Task, now: datetime) -> bool:
-    """Returns whether a task that is not running yet has been in its present state for too long.
-
-    Its age does not tell, because it may have waited for a node, a volume or the task that it replaces.
-    """
-    grace, check = START_GRACE, task.spec.container_spec.healthcheck
-    if task.status.state is TaskState.STARTING and check is not None:
-        grace += timedelta(microseconds=check.start_period_ns // 1000)
-    return now - task.status.timestamp > grace
+def _lack(health: ServiceHealth) -> str:
+    """Returns the words that say what a service lacks, for the title of its problem."""
+    if not health.shortfall.overdue:
+        return "is slow to start"
+    return "lacks replicas" if health.counts.running_tasks else "has no running task"
 
 
 def _dependencies_started_at(view: View, service: Service) -> datetime:
@@ -209,9 +212,10 @@ def _explain_task_failure(view: View, service: Service, task: Task, *, is_repeat
 
 
 def _explain(
-    view: View, service: Service, trouble: SlotTrouble, placement: TaskDiagnosis | None, now: datetime
-) -> Explanation:
-    task, why = trouble.task, command_line("pyswarm service why", service.spec.name)
+    view: View, service: Service, trouble: SlotTrouble, placement: TaskDiagnosis | None
+) -> Explanation | None:
+    """Returns the explanation that follows from a trouble's symptom, or None if the task is only late."""
+    task = trouble.task
     if trouble.symptom is Symptom.FAILING:
         return explain_trouble(view, service, trouble)
     if trouble.symptom is Symptom.UNREADY:
@@ -228,16 +232,6 @@ def _explain(
             f"{node.display_name if node else 'its host'}."
         )
         return Explanation("has a paused task", f"Task {task.name} gets no new connections.", remedy)
-    if trouble.symptom is Symptom.NO_IMAGE:
-        node = view.nodes.get(task.node_id)
-        host = node.display_name if node else "its host"
-        return Explanation(
-            "has no running task, and waits for its image",
-            f"Task {task.name} is still preparing on {host}, which needs the image {service.spec.image}.",
-            f"A large image takes time. Otherwise check whether {host} reaches the image's registry or host.",
-            (why,),
-            split_note(task.status.message)[1],
-        )
     if trouble.symptom is Symptom.OVERDUE:
         name = service.spec.name
         return Explanation(
@@ -250,14 +244,7 @@ def _explain(
                 command_line("pyswarm service update --force", name),
             ),
         )
-    if task.waiting_for:
-        cause = f"Task {task.name} is {task.waiting_for}."
-        return Explanation("waits for another service", cause, "Start or repair that service.", (why,))
-    found = why_slot(service, [task], view.nodes.get, now)
-    cause = f"Task {task.name} is still {found.what if found is not None else task.status.state.value}."
-    remedy = "Check whether its image is still being downloaded, and whether its health check passes."
-    detail = found.text if found is not None and found.text not in cause else ""
-    return Explanation("is slow to start", cause, remedy, (why,), detail)
+    return None
 
 
 def _explain_silent_writer(view: View, writer: Task) -> Explanation:

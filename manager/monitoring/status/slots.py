@@ -7,24 +7,31 @@ A slot is a numbered replica, such as ``web.3``, that successive tasks fill. As 
   down;
 - its task is paused;
 - its task's container runs, and is overdue to listen or to pass its health check;
-- its task has long waited for an image while no task of the service runs, or is slow to start for another reason;
+- its task is slow to start, beyond its terms;
 - it belongs to a scheduled job, and still runs well after the next run was due.
 
-Some waits are excused, such as the wait for an operation on a volume, or for a node while another task of the
-service is stopping.
+These rules report a failure early, and explain it. Whatever they miss or excuse, ``shortfall.py`` finds a replica
+that stays without a ready task.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from enum import IntEnum
 from itertools import takewhile
 from typing import NamedTuple
 
-from pyswarm.common.causes import OVERDUE_CAUSES, DecisionCause, TaskCause
+from pyswarm.common.causes import OVERDUE_CAUSES, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.services.start_times import START_GRACE
-from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.types import RestartPolicy, Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.shortfall import (
+    ended_at,
+    has_given_up,
+    is_server,
+    is_stopping,
+    starts_until,
+)
 from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
@@ -36,17 +43,14 @@ from pyswarm.manager.tasks.orchestrator.schedule import next_run_of
 
 #: A task may lack a node for a moment, for example until a node has reported that another task has ended.
 PLACEMENT_GRACE = timedelta(seconds=5)
-#: How long a service may wait for its image while none of its tasks runs. A first deployment takes nothing away
-#: from visitors, and usually has to pull the image.
-IMAGE_GRACE, FIRST_IMAGE_GRACE = timedelta(seconds=10), timedelta(minutes=1)
 #: After repeated failures, a task has recovered once it has run for twice as long as the last failed task, but
 #: within these bounds.
 MIN_RECOVERY, MAX_RECOVERY = timedelta(seconds=30), timedelta(minutes=10)
 #: The time that is allowed for a node to report a task's end.
 _REPORT_TIME = timedelta(seconds=2)
-#: With a restart delay of at least this, a service whose tasks exit with 0 counts as a periodic job, and not as
-#: failing.
-_PERIODIC_DELAY_S = 60
+#: A task that exits with 0 sooner than this has not started properly, unless it is meant to run periodically.
+_PROPER_START = timedelta(seconds=10)
+_DEFAULT_DELAY_S = RestartPolicy().effective_delay_s
 
 
 class Symptom(IntEnum):
@@ -57,11 +61,11 @@ class Symptom(IntEnum):
     FAILING = 1
     UNPLACED = 2
     PAUSED = 3
-    #: No task of the service runs, and this one waits for its image.
-    NO_IMAGE = 4
-    SLOW = 5
     #: The container runs, but does not listen or has not been healthy yet.
-    UNREADY = 6
+    UNREADY = 4
+    #: The replica has had no ready task for too long, and no other symptom explains that.
+    MISSING = 5
+    SLOW = 6
     OVERDUE = 7
 
 
@@ -88,18 +92,11 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
     suspects = [task for task in tasks if task.job_iteration == run and _is_suspect(task, now)]
     if not suspects:
         return []
+    found = list(filter(None, (_trouble(view, service, task, now) for task in suspects)))
     # A stopping task still has its ports and reservations, which a new one may be waiting for.
-    is_stopping = any(
-        not task.is_wanted and task.status.state is TaskState.RUNNING and not is_gone(view, task.node_id)
-        for task in tasks
-    )
-    image_grace = _image_grace(service, tasks)
-    found = []
-    for task in suspects:
-        trouble = _trouble(view, service, task, image_grace, now)
-        if trouble is not None and not (is_stopping and trouble.symptom is Symptom.UNPLACED):
-            found.append(trouble)
-    return sorted(found, key=_trouble_order)
+    if found and any(is_stopping(view, task) for task in tasks):
+        found = [trouble for trouble in found if trouble.symptom is not Symptom.UNPLACED]
+    return sorted(found, key=trouble_order)
 
 
 def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
@@ -123,10 +120,11 @@ def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotT
     if due is not None and now >= min(due + START_GRACE, next_run_of(service.spec, due) or due):
         running = (task for task in present if task.status.state is TaskState.RUNNING)
         found += [SlotTrouble(Symptom.OVERDUE, task, due) for task in running]
-    return sorted(found, key=_trouble_order)
+    return sorted(found, key=trouble_order)
 
 
-def _trouble_order(trouble: SlotTrouble) -> tuple[Symptom, datetime, str]:
+def trouble_order(trouble: SlotTrouble) -> tuple[Symptom, datetime, str]:
+    """Returns the key that sorts troubles by their kind, and then with the oldest first."""
     return trouble.symptom, trouble.since, trouble.task.id
 
 
@@ -145,16 +143,6 @@ def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) ->
     return has_outlived or repaired_at > failures[0].created_at
 
 
-def has_given_up(task: Task) -> bool:
-    """Returns whether the task has ended, and the restart policy does not replace it."""
-    return task.stop_cause is DecisionCause.NOT_RESTARTED
-
-
-def ended_at(task: Task) -> datetime:
-    """Returns when the task ended, by a leader's clock."""
-    return task.status.ended_at or task.updated_at
-
-
 def _is_suspect(task: Task, now: datetime) -> bool:
     """Returns whether a task may be in trouble and needs a closer look. This quick test rules out nearly all tasks
     of a large swarm.
@@ -164,28 +152,7 @@ def _is_suspect(task: Task, now: datetime) -> bool:
     return task.restarts > 1 and now - (task.status.running_since or now) < MAX_RECOVERY
 
 
-def _image_grace(service: Service, tasks: Collection[Task]) -> timedelta | None:
-    """Returns how long the service's tasks may wait for their image before that is a problem. Returns None if the
-    wait causes no outage, because another task runs or the service is a job.
-    """
-    if service.spec.mode.is_job or any(task.is_serving for task in tasks):
-        return None
-    has_run = any(task.status.running_since is not None for task in tasks)
-    return IMAGE_GRACE if has_run else FIRST_IMAGE_GRACE
-
-
-def _waits_for_image(task: Task) -> bool:
-    """Returns whether the task is preparing, the state in which its node gets the container image, and was not
-    told to stop. A task that waits in that state for another task, whose network namespace it joins, does not
-    count.
-    """
-    is_preparing = task.is_wanted and task.status.state is TaskState.PREPARING
-    return is_preparing and TaskCause.AWAITS_NETWORK not in task.status.causes
-
-
-def _trouble(
-    view: View, service: Service, task: Task, image_grace: timedelta | None, now: datetime
-) -> SlotTrouble | None:
+def _trouble(view: View, service: Service, task: Task, now: datetime) -> SlotTrouble | None:
     status = task.status
     if task.node_id and not task.slot and is_gone(view, task.node_id):
         return None  # a global service has no task on such a node
@@ -202,13 +169,10 @@ def _trouble(
         return SlotTrouble(Symptom.UNREADY, task, task.created_at)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
-    # The node's clock may be behind, so the time of the task's state alone is not enough.
-    preparing_since = max(task.created_at, status.timestamp)
-    if image_grace is not None and _waits_for_image(task) and now - preparing_since > image_grace:
-        return SlotTrouble(Symptom.NO_IMAGE, task, preparing_since)
     is_starting = task.is_wanted and status.state.rank < TaskState.RUNNING.rank
     delay = timedelta(seconds=task.spec.restart_policy.effective_delay_s)
-    if is_starting and not task.is_successor and now - task.created_at > START_GRACE + delay:
+    is_late = now > max(task.created_at + START_GRACE + delay, starts_until(task))
+    if is_starting and is_late and not task.is_successor and not task.waiting_for:
         return SlotTrouble(Symptom.SLOW, task, task.created_at)
     return None
 
@@ -287,7 +251,8 @@ def _has_failed(service: Service, task: Task) -> bool:
     if task.status.state is not TaskState.COMPLETE:
         return ended_unasked(task)
     policy = task.spec.restart_policy
-    should_stay = policy.condition == "any" and policy.effective_delay_s < _PERIODIC_DELAY_S
+    is_periodic = policy.effective_delay_s > _DEFAULT_DELAY_S and not is_server(service)
+    should_stay = policy.condition == "any" and not is_periodic and _run_time(task) < _PROPER_START
     return should_stay and not service.spec.mode.is_job and ended_unasked(task)
 
 

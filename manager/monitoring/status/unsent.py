@@ -12,7 +12,9 @@ from pyswarm.common.types import Node, VolumeInfo
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.monitoring.status.missing_nodes import last_known
+from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
+from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.naming import (
     display_name,
 )
@@ -46,7 +48,7 @@ _MAX_IN_REMEDY = 2
 def unsent_problems(
     view: View, listed: Mapping[str, Sequence[VolumeInfo]], reports: PathReports, renaming_ids: Set[str]
 ) -> Iterator[Problem]:
-    """Yields warnings for the unsent data on nodes, unless the data was restored since or the node is away.
+    """Yields warnings for the unsent data on nodes, unless the data was restored since.
 
     ``listed`` has the nodes' volumes with such data, by node ID. ``reports`` are their answers about host paths.
     The nodes in ``renaming_ids`` are left out for now, as the advice would cover only a part of a project.
@@ -56,10 +58,25 @@ def unsent_problems(
         if is_path(volume.spec.name):
             node_ids.update((volume.node_id, *(outdated.node_id for outdated in volume.outdated)))
     for node in map(view.nodes.get, sorted(node_ids - renaming_ids)):
-        if node is None or node.status.is_away:
+        if node is None:
             continue
         for group in waiting_groups(view, unsent_sets(view, node.id, listed.get(node.id, ()), reports)):
-            yield _problem(view, node, group)
+            yield last_known(node, _problem(view, node, group))
+
+
+def unsent_path_reports(view: View, present: PathReports, earlier: PathReports) -> PathReports:
+    """Returns the nodes' last answers about the paths that failovers have left behind. A node that does not answer
+    keeps its ``earlier`` answer.
+    """
+    found = {}
+    for volume in view.volumes.values():
+        for outdated in volume.outdated:
+            key = volume_id(outdated.node_id, volume.spec.name)
+            # The present answer of a node that is away may be from before the failover.
+            reports = earlier if is_gone(view, outdated.node_id) or key not in present else present
+            if key in reports:
+                found[key] = reports[key]
+    return found
 
 
 def _problem(view: View, node: Node, group: UnsentGroup) -> Problem:

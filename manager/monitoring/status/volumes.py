@@ -35,12 +35,10 @@ _SIZE_REMEDY = (
 
 
 def nearly_full(view: View) -> Iterator[tuple[Node, Volume]]:
-    """Yields each volume that its node reports as nearly full, together with the node. Nodes that are down because
-    their agent does not report are left out.
-    """
+    """Yields each volume that its node has last reported as nearly full, together with the node."""
     for node in view.nodes.values():
         space = node.description.volume_space
-        if space is None or node.status.is_away:
+        if space is None:
             continue
         for name in space.nearly_full:
             if (volume := view.volumes.get(volume_id(node.id, name))) is not None:

@@ -5,12 +5,13 @@ results are kept only in memory.
 import asyncio
 from collections import Counter
 from collections.abc import Iterator
+from datetime import datetime
 
 from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types import Service, Task
+from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.usage import STEP_S, SampleQuery
 from pyswarm.manager.consensus.state import Store, Watch
 from pyswarm.manager.monitoring.usage.ledger import Ledger
@@ -52,6 +53,10 @@ class UsageLoop:
         """
         own_s = self._clock.now() - self._clock.monotonic()
         return {node_id: node_s - own_s for node_id, node_s in self._node_clocks_s.items()}
+
+    def now(self) -> datetime:
+        """Returns the time on this manager's clock."""
+        return timestamp(self._clock.now())
 
     def _reset(self) -> None:
         self.ledger = Ledger(self._step + 1)

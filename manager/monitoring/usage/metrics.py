@@ -4,6 +4,7 @@ There is no label for a task or a replica number, so the number of series does n
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
 
 from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -16,6 +17,7 @@ from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node, status_of
+from pyswarm.manager.monitoring.status.shortfall import shortfall_of
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.resources.volume_records.stranded import is_needed, stranded_volumes
 from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
@@ -26,6 +28,7 @@ _SERVICE_HELP = {
     "pyswarm_service_replicas_desired": "Tasks that should run",
     "pyswarm_service_replicas_running": "Tasks that are starting or running, healthy or not",
     "pyswarm_service_replicas_healthy": "Tasks that run and are healthy, as 'service ls' counts them",
+    "pyswarm_service_replicas_excused": "Tasks that are not healthy for a reason that the status accepts",
     "pyswarm_service_restarts_total": "Tasks that the restart policy has created in place of ended ones",
     "pyswarm_service_job_last_success": "1 if the job's latest run is complete, 0 if it has failed so far",
     "pyswarm_service_cpu_seconds_total": "Processor time of the service's containers",
@@ -33,7 +36,7 @@ _SERVICE_HELP = {
 }
 _NODE_HELP = {
     "pyswarm_node_up": "1 if the node is ready",
-    "pyswarm_node_down_on_purpose": "1 if the node is down after a drain or leave, and no task needs its data",
+    "pyswarm_node_down_on_purpose": "1 if a worker is down after a drain or leave, and no task needs its data",
     "pyswarm_node_cpu_capacity_cores": "Processors of the host",
     "pyswarm_node_cpu_reserved_cores": "Processors that the node's tasks reserve",
     "pyswarm_node_cpu_seconds_total": "Processor time of the whole host",
@@ -86,10 +89,11 @@ def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:
         "1 for the state of the latest update",
         labels=("service", "stack", "state"),
     )
+    now = usage.now()
     for service in view.services.values():
         labels = (service.spec.name, service.spec.labels.get(STACK_LABEL, ""))
         with Containment("metrics.services", FailedObject("service", service.id)):
-            for name, value in _service_values(view, service, usage):
+            for name, value in _service_values(view, service, usage, now):
                 if value is not None:
                     families[name].add_metric(labels, value)
         if service.update_status is not None and service.update_status.state:
@@ -117,7 +121,7 @@ def _families(
     }
 
 
-def _service_values(view: View, service: Service, usage: UsageLoop) -> _Values:
+def _service_values(view: View, service: Service, usage: UsageLoop, now: datetime) -> _Values:
     tasks = view.tasks.by_service(service.id)
     if service.spec.mode.is_job:
         # A job that is complete has no running tasks, and would look like a service that lacks replicas.
@@ -128,6 +132,8 @@ def _service_values(view: View, service: Service, usage: UsageLoop) -> _Values:
         yield "pyswarm_service_replicas_desired", status.desired_tasks
         yield "pyswarm_service_replicas_running", sum(is_on_live_node(view, task) for task in started)
         yield "pyswarm_service_replicas_healthy", status.running_tasks
+        shortfall = shortfall_of(view, service, status, now)
+        yield "pyswarm_service_replicas_excused", shortfall.resting + shortfall.excused
     yield "pyswarm_service_restarts_total", usage.restarts[service.id]
     yield "pyswarm_service_cpu_seconds_total", usage.ledger.service_cpu_s(service.id)
     if (current := usage.ledger.current.services.get(service.id)) is not None:

@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.security.credentials import as_reported
-from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeState, NodeStatus
+from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeRole, NodeState, NodeStatus
 
 GRACE = 3
 #: Extra time on top of the heartbeat periods, for the delays of a loaded host.
@@ -69,11 +69,12 @@ def heartbeat_period_s(configured_s: float, nodes: int) -> float:
 
 
 def is_down_on_purpose(node: Node, *, has_data: bool) -> bool:
-    """Returns whether the node is down after it was drained or has left the swarm. Returns False with
+    """Returns whether the node is a worker that is down after it was drained or has left. Returns False with
     ``has_data``, which says that a task still needs a volume on that node.
     """
     is_planned = node.spec.availability is NodeAvailability.DRAIN or node.status.cause is NodeCause.LEFT
-    return node.status.state is NodeState.DOWN and is_planned and not has_data
+    is_worker = node.spec.role is NodeRole.WORKER
+    return node.status.state is NodeState.DOWN and is_worker and is_planned and not has_data
 
 
 class LivenessVerdict(Enum):

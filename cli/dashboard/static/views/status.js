@@ -32,6 +32,16 @@ function Verdict({ report: { Problems: problems, Omitted }, isOutdated }) {
   return html`<span class="verdict ${tone}" role="status"><${Icon} name=${tone} />${text}</span>`;
 }
 
+const MAX_NAMED = 5;
+
+function ConditionList({ conditions = {} }) {
+  const sentences = Object.entries(conditions).map(([condition, names]) => {
+    const more = names.length > MAX_NAMED ? ` and ${count(names.length - MAX_NAMED)} more` : "";
+    return `${condition[0].toUpperCase()}${condition.slice(1)}: ${names.slice(0, MAX_NAMED).join(", ")}${more}.`;
+  });
+  return sentences.length > 0 && html`<p class="muted">${sentences.join(" ")}</p>`;
+}
+
 const NoProblems = ({ hasServices }) => html`
   <${Card}>${hasServices
     ? html`<${Empty} title="Nothing to do">A problem of a node, a tunnel, a service, a volume, a backup or a certificate appears here by itself.<//>`
@@ -43,13 +53,14 @@ export function Status() {
   if (!data && error) return html`<${Page} title="Status" />`;
   return html`
     <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
-      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, HostLoss }) => html`
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, HostLoss }) => html`
         <div class="tiles">
           <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
           <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
           <${Tile} label="Services" to="/services" value=${Services.Healthy} total=${Services.Total} word="healthy" />
           <${Tile} label="Tasks" to="/services" value=${Tasks.Running} total=${Tasks.Desired} word="running" />
         </div>
+        <${ConditionList} conditions=${Conditions} />
         <${RunningOperations} rows=${Operations} />
         <${Problems} problems=${problems} />
         ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from support.causes import stopped_for
-from support.status_world import NOW, checked_status, node, running, service, view_of
+from support.status_world import NOW, checked_status, node, running, service, starting, view_of
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
@@ -71,6 +71,10 @@ class Site:
         )
         self.tasks.append(replace(task, id=name, status=status, created_at=timestamp(since_s - start_s)))
         self.listeners[name] = listeners
+
+    def replace_tasks(self) -> None:
+        """Replaces all tasks by a task that has just begun to start."""
+        self.tasks = [starting(self.service, age_s=NOW.timestamp() - self.clock.now())]
 
     async def ask(self, _node_id: str, _query: object, container_id: str, at_most_s: float) -> list[ListeningPort]:
         assert at_most_s > 0
@@ -175,17 +179,19 @@ async def test_a_node_that_does_not_answer_neither_begins_nor_ends_an_outage(sit
 async def test_a_replacement_that_does_not_listen_either_does_not_end_the_outage(site: Site) -> None:
     site.listeners["old"] = NOTHING
     await site.during(90)
-    site.tasks.clear()
+    site.replace_tasks()
     await site.during(60)
     assert [problem.title for problem in site.problems()] == [UNAVAILABLE]
+    site.tasks.clear()
     site.add_task("new", NOTHING, start_s=61)
     await site.during(60)
     assert [problem.title for problem in site.problems()] == [UNAVAILABLE]
 
 
 async def test_a_slow_start_raises_no_alarm_for_five_minutes(site: Site) -> None:
-    site.tasks.clear()
+    site.replace_tasks()
     assert await site.during(60, REFUSED) == []
+    site.tasks.clear()
     site.add_task("new", NOTHING, start_s=61)
     assert await site.during(290, REFUSED) == []
     assert await site.during(20, REFUSED) == [UNAVAILABLE]

@@ -191,6 +191,7 @@ async def test_metrics_follow_tasks_jobs_and_reservations(world: World) -> None:
         "service_replicas_desired": 3,
         "service_replicas_running": 2,
         "service_replicas_healthy": 1,
+        "service_replicas_excused": 1,
         "service_restarts_total": 1,
         "service_update_state": 1,
     }

@@ -65,6 +65,7 @@ def test_status_names_a_restore_and_the_services_that_it_has_stopped(db: Databas
     stopped = next(s for s in seen if s.operations and s.operations[0].stopped == ("app_db", "app_web"))
     lines = status_lines(json.loads(msgspec.json.encode(stopped)))
     assert lines[0] == "The swarm is healthy."
+    assert lines.pop(2) == "Stopped: app_db, app_web"
     assert lines[3] == "NOTICE     The restore of app is running"
     assert lines[5] == "  Project: app"
     # The line goes on with what the step waits for, if it has begun to wait.

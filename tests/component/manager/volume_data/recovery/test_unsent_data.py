@@ -45,6 +45,19 @@ def db(tmp_path: Path) -> Iterator[Database]:
 
 
 @pytest.mark.parametrize("names", [VOLUMES, PATHS, MIXED])
+def test_the_warning_stays_while_its_host_is_drained_and_off(db: Database, names: tuple[str, ...]) -> None:
+    db.up(names)
+    lost = db.fail_over()
+    (before,) = db.unsent_problems()
+    db.run(f"node update --availability drain {lost.name}")
+    db.world.run(db.world.lose(lost))
+    (away,) = db.unsent_problems()
+    assert (away["Title"], away["Since"], away["Commands"]) == (before["Title"], before["Since"], [])
+    db.world.bring_back(lost)
+    assert db.unsent_problems() == [before]
+
+
+@pytest.mark.parametrize("names", [VOLUMES, PATHS, MIXED])
 def test_the_suggested_command_returns_all_data_of_the_task(db: Database, names: tuple[str, ...]) -> None:
     db.up(names)
     lost = db.fail_over()

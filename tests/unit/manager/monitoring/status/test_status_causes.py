@@ -27,6 +27,7 @@ from pyswarm.common.types import Cluster, Node, NodeAvailability, NodeRole, Node
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.service import GlobalService, ServiceMode
+from pyswarm.common.types.status import Severity
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.access.users import view_for
@@ -57,11 +58,28 @@ def test_a_lost_node_is_one_problem_with_the_services_that_need_it() -> None:
     assert (status.summary.nodes.ready, status.summary.services.healthy) == (2, 0)
 
 
-def test_a_suspect_node_is_named_in_a_warning() -> None:
-    status = status_of(
-        replace(node("h3"), status=NodeStatus(state=NodeState.DISCONNECTED, **node_message(SUSPECT_MESSAGE)))
-    )
-    assert ([*titles(status)], status.healthy) == (["Node h3 is disconnected"], True)
+@pytest.mark.parametrize(("silent_s", "is_healthy"), [(29, True), (31, False)])
+def test_a_suspect_node_is_a_warning_and_then_an_error(silent_s: int, is_healthy: bool) -> None:
+    suspect = NodeStatus(state=NodeState.DISCONNECTED, since=ago(silent_s), **node_message(SUSPECT_MESSAGE))
+    status = status_of(replace(node("h3"), status=suspect))
+    assert ([*titles(status)], status.healthy) == (["Node h3 is disconnected"], is_healthy)
+
+
+@pytest.mark.parametrize("severity", Severity)
+@pytest.mark.parametrize(("missing_s", "is_healthy"), [(29, True), (31, False)])
+def test_an_unreachable_manager_becomes_an_error(severity: Severity, missing_s: int, is_healthy: bool) -> None:
+    first_seen = {("node/h2/role", severity): ago(missing_s)}
+    status = status_of(*MANAGERS[:2], unreachable_managers={"h2"}, first_seen=first_seen)
+    assert ([*titles(status)], status.healthy) == (["Manager h2 is unreachable"], is_healthy)
+
+
+def test_the_warnings_of_a_node_stay_while_it_is_away_without_commands() -> None:
+    host = node("h1", volume_space=VolumeSpace(1, (), {"data": 100 << 20}, ("data",)))
+    facts = {"node_usage": {"h1": NodeUsage(0, 0, 19 << 30, 20 << 30)}, "keeper_faults": {"h1": "no space"}}
+    off = replace(host, spec=NodeSpec(availability=NodeAvailability.DRAIN), status=LOST.status)
+    before, after = (status_of(each, volume("h1"), **facts) for each in (host, off))
+    assert (len(before.problems), titles(after), after.healthy) == (3, titles(before), True)
+    assert not any(problem.commands for problem in after.problems)
 
 
 def test_draining_all_nodes_is_one_problem_with_the_services_that_wait() -> None:
@@ -108,7 +126,7 @@ def test_the_alert_of_a_node_that_is_down_agrees_with_the_status(role: NodeRole,
     view = view_of(down, volume("h3"), *([DB, unplaced(DB, age_s=1)] if has_data else []))
     usage: Any = SimpleNamespace(ledger=Ledger(0))
     (metric,) = (each for each in node_metrics(view, usage) if each.name == "pyswarm_node_down_on_purpose")
-    is_fine = how != "lost" and not has_data
+    is_fine = how != "lost" and role is NodeRole.WORKER and not has_data
     assert {each.labels["node"]: each.value for each in metric.samples} == {"h1": 0, "h2": 0, "h3": is_fine}
     assert status_in(view).healthy is is_fine
 

@@ -13,6 +13,7 @@ from support.status_world import (
     failed,
     running,
     service,
+    starting,
     status_of,
     task,
     titles,
@@ -75,17 +76,15 @@ def test_one_crash_is_forgotten_when_the_next_task_runs() -> None:
 
 def test_the_failures_of_an_earlier_spec_do_not_count() -> None:
     fixed = service("web", on="h1")
-    starting = task(fixed, TaskStatus(state=TaskState.STARTING), age_s=1)
-    assert not status_of(fixed, failed(WEB, age_s=20), failed(WEB, age_s=10), starting).problems
+    assert not status_of(fixed, failed(WEB, age_s=20), failed(WEB, age_s=10), starting(fixed, age_s=1)).problems
 
 
 def test_a_task_gets_time_to_be_placed_and_to_start() -> None:
-    starting = TaskStatus(state=TaskState.STARTING)
     assert not status_of(WEB, unplaced(WEB, age_s=4)).problems
-    assert not status_of(WEB, task(WEB, starting, age_s=290)).problems
+    assert not status_of(WEB, starting(WEB, age_s=290)).problems
     assert not status_of(WEB, unplaced(WEB, age_s=6)).healthy
-    slow = status_of(WEB, task(WEB, starting, age_s=310))
-    assert (slow.healthy, [*titles(slow)]) == (True, ["Service web is slow to start"])
+    slow = status_of(WEB, starting(WEB, age_s=310))
+    assert (slow.healthy, [*titles(slow)]) == (False, ["Service web is slow to start"])
 
 
 def test_a_replacement_that_does_not_start_is_an_error_unless_the_old_task_still_serves() -> None:
@@ -107,16 +106,15 @@ def test_a_replacement_is_no_error_while_it_gets_on_or_is_in_its_start_period(
     template = replace(template, container_spec=replace(template.container_spec, healthcheck=check))
     web = replace(WEB, spec=replace(WEB.spec, task_template=template))
     ended = TaskStatus(state=TaskState.SHUTDOWN, running_since=ago(3600))
-    new = task(web, TaskStatus(state=TaskState.STARTING, timestamp=ago(starting_for_s)), age_s=1800)
+    new = starting(web, age_s=1800, for_s=starting_for_s)
 
     assert status_of(web, task(web, ended, desired_state=TaskState.SHUTDOWN), new).healthy is is_healthy
 
 
 def test_a_site_that_has_no_task_after_the_time_for_a_start_is_an_error() -> None:
     site = replace(WEB, endpoint=Endpoint(domains=(Domain("shop.test"),)))
-    starting = TaskStatus(state=TaskState.STARTING)
-    assert status_of(site, task(site, starting, age_s=290)).healthy
-    assert not status_of(site, task(site, starting, age_s=310)).healthy
+    assert status_of(site, starting(site, age_s=290)).healthy
+    assert not status_of(site, starting(site, age_s=310)).healthy
 
 
 def test_a_service_that_waits_for_its_image_without_a_running_task_is_not_healthy() -> None:
@@ -132,8 +130,8 @@ def test_a_service_that_waits_for_its_image_without_a_running_task_is_not_health
     assert not status_of(WEB, running(WEB), task(WEB, preparing, age_s=290)).problems
     ended = TaskStatus(state=TaskState.SHUTDOWN, running_since=ago(3600))
     earlier = task(WEB, ended, desired_state=TaskState.SHUTDOWN)
-    assert status_of(WEB, earlier, task(WEB, preparing, age_s=9)).healthy
-    assert not status_of(WEB, earlier, task(WEB, preparing, age_s=11)).healthy
+    assert status_of(WEB, earlier, task(WEB, preparing, age_s=29)).healthy
+    assert not status_of(WEB, earlier, task(WEB, preparing, age_s=31)).healthy
 
 
 def test_a_global_service_without_a_node_is_told_its_constraint() -> None:
@@ -201,7 +199,7 @@ def test_an_error_keeps_its_start_but_does_not_take_that_of_a_warning(severity: 
 def test_warnings_are_the_first_to_be_omitted() -> None:
     slow = task(WEB, TaskStatus(state=TaskState.PREPARING))
     broken = (each for number in range(MAX_PROBLEMS + 2) for each in crashing(service(f"s{number}")))
-    status = status_of(WEB, slow, *broken)
+    status = status_of(WEB, running(WEB, age_s=4000), slow, *broken)
     assert (len(status.problems), status.omitted) == (MAX_PROBLEMS, 3)
     assert {each.severity for each in status.problems} == {Severity.ERROR}
 
