@@ -18,6 +18,7 @@ from support.cluster import Cluster, RunningTask
 from support.env import wait_until
 from support.lab import LabFailure
 from support.outside import Outside
+from support.requester import TIMEOUT_S
 from support.visitors import Clients, Visit
 from support.volume_commands import pyswarm, wait_for_operations
 
@@ -126,6 +127,11 @@ class Books:
         for backup, (volume, began_s) in list(self._backups.items())[-most_backups:]:
             lacking = self._confirmed_before(began_s) - self._ids_in(backup)
             assert not lacking, f"the backup {backup} of {volume} lacks {len(lacking)} IDs"
+
+    def answers_since(self, moment_s: float) -> dict[str, bool]:
+        """Returns whether each service has answered any request that has ended after this moment."""
+        visits = [visit for visit in self.clients.since(moment_s - TIMEOUT_S) if visit.ended_s > moment_s]
+        return {WEB: any(not visit.error for visit in visits), LEDGER: any(map(_stored_id, visits))}
 
     def requests(self) -> Counter[bool]:
         """Returns how many requests were stored, and how many have failed."""

@@ -44,6 +44,9 @@ _IMAGE_VARIABLES = {
     "pg:17": ["PGDATA=/var/lib/postgresql/data"],
     "pg:18": ["PGDATA=/var/lib/postgresql/18/docker"],
 }
+#: The containers of these images take ``_START_S`` to become ready, and exit with 0 after ``_RUN_S``.
+SLOW_IMAGE, BRIEF_IMAGE = "slow:1", "brief:1"
+_START_S, _RUN_S = 100.0, 40.0
 #: How long a host is silent before its node counts as down.
 DOWN_AFTER_S = 5.0
 
@@ -241,10 +244,11 @@ class Agents(StoreLoop):
             _remove(host, task.id)
             state = TaskState.REJECTED
         else:
-            if task.desired_state is TaskState.RUNNING and not container.is_running:
-                container.is_running = True
+            is_due = task.desired_state is TaskState.RUNNING or _is_due_job(task)
+            if is_due and host.can_start and not container.is_running:
+                container.is_running, container.started_s = True, self.clock.monotonic()
                 self._application.started(host, container)
-            state = TaskState.RUNNING if container.is_running else TaskState.READY
+            state = self._state_of(container) if container.is_running else TaskState.READY
         written = dict(container.written) if container is not None else {}
         if state is task.status.state and written.items() <= added_volumes(task.spec).items():
             return None
@@ -253,11 +257,20 @@ class Agents(StoreLoop):
             timestamp=timestamp(self.clock.now()),
             state=state,
             err=error,
-            container_status=ContainerStatus(exit_code=int(bool(error))),
+            container_status=ContainerStatus(pid=int(state is TaskState.STARTING), exit_code=int(bool(error))),
             image_volumes=written,
             declared_paths=_declared_paths(task) if state is TaskState.RUNNING else None,
         )
         return StatusReport(status)
+
+    def _state_of(self, container: Container) -> TaskState:
+        """Returns the state of a task whose container was started."""
+        image, ran_s = container.task.spec.container_spec.image, self.clock.monotonic() - container.started_s
+        left_s = {SLOW_IMAGE: _START_S, BRIEF_IMAGE: _RUN_S}.get(image, 0) - ran_s
+        if left_s > 0:
+            self.wake_in(left_s)
+            return TaskState.STARTING if image == SLOW_IMAGE else TaskState.RUNNING
+        return TaskState.COMPLETE if image == BRIEF_IMAGE else TaskState.RUNNING
 
     def _is_still_stopping(self, host: Host, container: Container) -> bool:
         now_s = self.clock.monotonic()
@@ -267,6 +280,11 @@ class Agents(StoreLoop):
         if left_s > 0:
             self.wake_in(left_s)
         return left_s > 0
+
+
+def _is_due_job(task: Task) -> bool:
+    """Returns whether the task is a job's and is to run. Only the jobs of the brief image start."""
+    return task.desired_state is TaskState.COMPLETE and task.spec.container_spec.image == BRIEF_IMAGE
 
 
 def _remove(host: Host, task_id: str) -> None:

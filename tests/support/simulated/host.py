@@ -106,6 +106,7 @@ class Container:
     written: dict[str, str] = field(default_factory=dict)
     #: When it was told to stop, if that takes time.
     stopping_since_s: float | None = None
+    started_s: float = 0.0
 
     @property
     def volumes(self) -> dict[str, str]:
@@ -168,6 +169,8 @@ class Host:
     inspection_s: float = 0.0
     #: How long its containers take to stop.
     stop_s: float = 0.0
+    #: False makes the start of each container hang.
+    can_start: bool = True
     #: For how long its trash keeps a volume, as the swarm has last told it.
     trash_s: int = DEFAULT_TRASH_S
     #: By the entry's ID, the oldest first.

@@ -18,6 +18,7 @@ from support.simulated.steps.remedies import RemedySteps
 from support.simulated.steps.removals import RemovalSteps
 from support.simulated.steps.services import ServiceSteps
 from support.simulated.steps.undoing import UndoingSteps
+from support.simulated.verdicts import watch_verdicts
 from support.simulated.world import simulated_swarm
 
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
@@ -37,11 +38,14 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
             self.admin.run("swarm", "update", "--volume-backup-every", f"{BACKUP_EVERY_S}s")
         if self._setup.has_fixed_addresses:
             watch_addresses(self.world, self.model.violations)
+        self._observer = watch_verdicts(self.world)
         self.take("up", seed)
         self.take("back_up_swarm", seed)
 
     def take(self, step: str, seed: int) -> None:
-        """Takes a step, lets the applications write, and raises AssertionError if the model objects."""
+        """Takes a step, lets the applications write, and raises AssertionError if the model or the observer of
+        the status objects.
+        """
         self._rng = random.Random(seed)
         self.log.append(f"--- {step} at {self.world.loop.time():.0f} s")
         try:
@@ -52,6 +56,7 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         self._pass(self._rng.choice([1, DOWN_AFTER_S + 3, DOWN_AFTER_S + 3]))
         errors = (op.error for op in self.world.store.view.operations.values())
         self.model.violations += [error for error in errors if "internal error" in error]
+        self.model.violations += self._observer.violations
         assert not self.model.violations, "\n".join([*self.log, *self.model.violations])
 
     def repair(self) -> None:
