@@ -68,6 +68,9 @@ _SERVICE = {
     "logs": LazyCommand("commands.service.logs", "logs", "Fetch the logs of a service or task"),
     "ls": LazyCommand("commands.service.commands", "ls", "List services", "list"),
     "port-forward": LazyCommand("commands.service.port_forward", "port_forward", "Forward local ports to a task"),
+    "promote": LazyCommand(
+        "commands.service.update", "promote", "Give the version of the canaries to all replicas"
+    ),
     "ps": LazyCommand("commands.service.commands", "ps", "List the tasks of one or more services"),
     "rm": LazyCommand("commands.service.commands", "rm", "Remove one or more services", "remove"),
     "rollback": LazyCommand("commands.service.update", "rollback", "Revert changes to a service's configuration"),

@@ -122,6 +122,8 @@ class UpdateCause(_ReportedCause):
     AWAITS_SERVICES = "awaits-services"
     #: The update waits for a service whose own update is paused.
     AWAITS_PAUSED_UPDATE = "awaits-paused-update"
+    #: The canaries have started, and the other replicas wait until a user promotes the update.
+    AWAITS_PROMOTION = "awaits-promotion"
     TASK_FAILED = "task-failed"
     #: The progress deadline has passed.
     NO_PROGRESS = "no-progress"

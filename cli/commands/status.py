@@ -196,6 +196,11 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
     if names := found.get("RebootRequired"):
         lines += _wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")
         lines += _command_lines(command_line("pyswarm node reboot", *names), rights)
+    for notice in found.get("Canaries", ()):
+        lines += _wrapped("NOTICE", notice["Title"])
+        lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
+        for line in notice["Commands"]:
+            lines += _command_lines(line, rights)
     for notice in found.get("NewerImages", ()):
         lines += _wrapped("NOTICE", notice["Title"])
         lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))

@@ -140,3 +140,9 @@ def advise(*lines: str) -> None:
     """Sets the advice that names the next command, in place of any earlier advice."""
     with _messages() as messages:
         messages.advice = [escaped(line) for line in lines]
+
+
+def add_advice(*lines: str) -> None:
+    """Adds to the advice, for a command that has a next command for each of several objects."""
+    with _messages() as messages:
+        messages.advice += [escaped(line) for line in lines]

@@ -169,6 +169,11 @@ _SHARED = (
     ),
     _option("--stop-signal", help="Signal to stop the container"),
     _option("-t", "--tty", is_flag=True, default=None, help="Allocate a pseudo-TTY"),
+    _option(
+        "--update-canary",
+        type=_UINT,
+        help="Replicas to update before waiting for 'service promote', 0 for all [0]",
+    ),
     *_update_options("update", "update", ["pause", "continue", "rollback"]),
     _option(
         "--update-progress-deadline",

@@ -8,7 +8,12 @@ from typing import TYPE_CHECKING, Any, Literal
 from pyswarm.cli.shared.errors import CliError, not_supported
 from pyswarm.cli.shared.json_objects import object_at, without_none
 from pyswarm.cli.specs import capabilities
-from pyswarm.common.docker.labels import AUTO, PROJECT_LABEL, ROLLBACK_ORDER_LABEL, UPDATE_ORDER_LABEL
+from pyswarm.common.docker.labels import (
+    AUTO,
+    PROJECT_LABEL,
+    ROLLBACK_ORDER_LABEL,
+    UPDATE_ORDER_LABEL,
+)
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 if TYPE_CHECKING:
@@ -60,6 +65,8 @@ def apply_shared(spec: ServiceSpec, given: Mapping[str, Any]) -> None:
     if (max_replicas := given["replicas_max_per_node"]) is not None:
         template["Placement"] = {**(template.get("Placement") or {}), "MaxReplicas": max_replicas}
     _apply_update_configs(spec, given)
+    if given["update_canary"] is not None:
+        _apply_canaries(spec, given["update_canary"])
     if given["endpoint_mode"] is not None:
         spec["EndpointSpec"] = {**(spec.get("EndpointSpec") or {}), "Mode": given["endpoint_mode"]}
     if extras := _extras(given):
@@ -144,6 +151,18 @@ def _apply_update_configs(spec: ServiceSpec, given: Mapping[str, Any]) -> None:
             elif PROJECT_LABEL in labels and not spec.get(field):
                 labels[label] = AUTO
             spec[field] = {**_DEFAULT_UPDATE, **(spec.get(field) or {}), **config}
+
+
+def _apply_canaries(spec: ServiceSpec, count: int) -> None:
+    """Sets the label for ``--update-canary`` in the service's spec, in place. 0 removes the label."""
+    # Imported here, so that other commands start without the stored types.
+    from pyswarm.common.types.service import CANARY_LABEL
+
+    labels = spec["Labels"] = spec.get("Labels") or {}
+    if count:
+        labels[CANARY_LABEL] = str(count)
+    else:
+        labels.pop(CANARY_LABEL, None)
 
 
 def _apply_plain_options(template: TaskSpec, given: Mapping[str, Any]) -> None:

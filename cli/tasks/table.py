@@ -16,7 +16,8 @@ from pyswarm.cli.parsing.base import together
 from pyswarm.cli.shared.output import Row, emit, list_rows, natural, truncated_id
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.specs.ports import host_ports
-from pyswarm.cli.tasks.states import extras_of, has_ended, is_paused, obstacle_of, slot_of, state_of
+from pyswarm.cli.tasks.canaries import awaits_promotion, canary_slots
+from pyswarm.cli.tasks.states import extras_of, has_ended, is_live, is_paused, obstacle_of, slot_of, state_of
 from pyswarm.common.causes import NodeCause
 
 if TYPE_CHECKING:
@@ -101,9 +102,12 @@ def print_tasks(
     names: dict[str, str] = {}
     nodes: dict[str, str] = {}
     silent: set[str] = set()
+    canaries: set[tuple[str, str]] = set()
     found = list(tasks)
     if not no_resolve and found:
-        names = {s["ID"]: s["Spec"]["Name"] for s in client.listed("services")}
+        services = client.listed("services")
+        names = {s["ID"]: s["Spec"]["Name"] for s in services}
+        canaries = {(s["ID"], slot) for s in services if awaits_promotion(s) for slot in canary_slots(s)}
         listed = client.listed("nodes")
         nodes = {node["ID"]: node_display_name(node) for node in listed}
         silent = {n["ID"] for n in listed if engine_down(n)}
@@ -129,6 +133,9 @@ def print_tasks(
         error = obstacle_of(task)
         if not error and node in silent and not has_ended(task):
             error = f"engine of {nodes[node]} does not answer"
+        state = f"{shown_state(task)} {ago(status.get('Timestamp', ''), now).lower()}"
+        if (task["ServiceID"], slot_of(task)) in canaries and is_live(task):
+            state += " (canary, awaits promotion)"
         rows.append(
             {
                 "ID": truncated_id(task["ID"], no_trunc),
@@ -137,7 +144,7 @@ def print_tasks(
                 "Image": image if no_trunc else short_image(image),
                 "Node": nodes.get(node, node),
                 "DesiredState": task["DesiredState"].capitalize(),
-                "CurrentState": f"{shown_state(task)} {ago(status.get('Timestamp', ''), now).lower()}",
+                "CurrentState": state,
                 "Error": _shown_error(error, no_trunc),
                 "Ports": host_ports(task),
                 "Why": "; ".join(history_lines(task)),

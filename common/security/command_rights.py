@@ -49,7 +49,7 @@ ROLES = {
             *("compose start", "compose stop", "compose up", "config update", "domain release", "domain renew"),
             *("operation cancel", "secret update", "service rm", "service rollback", "service scale"),
             *("service update", "volume backup", "volume failover", "volume restore", "volume restore-unsent"),
-            *("network update", "volume update"),
+            *("network update", "volume update", "compose promote", "service promote"),
         ),
         "operator",
     ),

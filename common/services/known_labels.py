@@ -37,6 +37,7 @@ from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PREFER_LOCAL_LABEL
+from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.common.volumes.settings import SETTINGS
 
 _OF_CONTAINERS = (
@@ -54,7 +55,7 @@ _OF_CONTAINERS = (
 #: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and the
 #: ``pyswarm.path.*`` labels of Compose files, are not listed.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
-    "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL, REACH_STARTING_LABEL),
+    "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, CANARY_LABEL, PREFER_LOCAL_LABEL, REACH_STARTING_LABEL),
     "container": _OF_CONTAINERS,
     "volume": tuple(setting.label for setting in SETTINGS),
     "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, REBOOT_LABEL, SSH_LABEL),

@@ -34,6 +34,8 @@ _KEYS = {
 def message_of(state: str, facts: UpdateFacts) -> str:
     """Returns the message of an update that is in the given state."""
     headline = _OTHER_ROLLBACKS[facts.cause] if facts.cause in _OTHER_ROLLBACKS else _HEADLINES[state]
+    if facts.cause is UpdateCause.AWAITS_PROMOTION:
+        headline = "the canaries await promotion"
     return f"{headline}{cause_and_note(facts)}{_missing_part(facts)}"
 
 

@@ -2,11 +2,12 @@
 
 from datetime import datetime
 from enum import Enum
+from typing import Annotated
 
 import msgspec
 
-from pyswarm.common.causes import NO_FACTS, UpdateFacts
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.causes import NO_FACTS, UpdateCause, UpdateFacts
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import ContainerSpec, Driver, HostOptions
 from pyswarm.common.types.domain import Domain, DomainOptions, DomainTarget
 from pyswarm.common.types.node import Platform, Resources
@@ -14,6 +15,8 @@ from pyswarm.common.types.node import Platform, Resources
 SECOND_NS = 1_000_000_000
 #: The service label that, when ``true``, makes each host prefer its own ready tasks for published ports.
 PREFER_LOCAL_LABEL = "pyswarm.mesh.prefer-local"
+#: The service label that says how many replicas get a new version before the update waits for its promotion.
+CANARY_LABEL = "pyswarm.update.canary"
 
 
 class Limit(Object, frozen=True):
@@ -306,7 +309,8 @@ class ServiceSpec(Object, frozen=True):
     """
 
     name: str = ""
-    labels: dict[str, str] = {}
+    #: The previous release would ignore the label for canaries, and update all replicas.
+    labels: Annotated[dict[str, str], Since(10, when=lambda labels: CANARY_LABEL in labels)] = {}
     task_template: TaskSpec = TaskSpec()
     mode: ServiceMode = ServiceMode()
     update_config: UpdateConfig | None = None
@@ -325,6 +329,12 @@ class ServiceSpec(Object, frozen=True):
         if self.mode.replicated is None or self.mode.replicated.replicas is None:
             return 1
         return self.mode.replicated.replicas
+
+    @property
+    def canary_count(self) -> int:
+        """How many replicas get a new version before the update waits for its promotion; 0 if it does not wait."""
+        text = self.labels.get(CANARY_LABEL, "")
+        return int(text) if text.isdecimal() and not self.mode.is_job else 0
 
     @property
     def max_concurrent(self) -> int:
@@ -350,6 +360,31 @@ class UpdateStatus(Object, frozen=True):
     message: str = ""
     #: What the message says.
     facts: UpdateFacts = msgspec.field(default=NO_FACTS, name="NotedFacts")
+
+    @property
+    def awaits_promotion(self) -> bool:
+        """Whether the update's canaries have started, and the other replicas wait for a user."""
+        return self.facts.cause is UpdateCause.AWAITS_PROMOTION
+
+    @property
+    def docker_state(self) -> str:
+        """The state in Docker's API, for which an update that waits for a user is paused."""
+        return "paused" if self.awaits_promotion else self.state
+
+
+class Canaries(Object, frozen=True):
+    """The slots that run an update which is not promoted yet. The other slots run the *stable* version, which is
+    the service's previous spec. The fields ``stable_*`` have what a task of that version needs beyond the spec.
+    """
+
+    #: The numbers of the replicas, or for a global service the IDs of the nodes.
+    slots: tuple[str, ...] = ()
+    stable_spec_version: int = 0
+    stable_ports: tuple[PortConfig, ...] = ()
+    stable_mesh_id: str = ""
+    #: None if the stable version had no domain.
+    stable_domain_port: int | None = None
+    stable_domain_target: DomainTarget = DomainTarget()
 
 
 class ScheduleStatus(Object, frozen=True):
@@ -454,6 +489,13 @@ class Service(Object, frozen=True):
     paths: tuple[str, ...] = ()
     recovery: ServiceRecovery | None = None
     move_in: TakeoverStage = TakeoverStage.NONE
+    #: Set from the beginning of an update with canaries until it is promoted or rolled back.
+    canaries: Annotated[Canaries | None, Since(10)] = None
+
+    @property
+    def awaits_promotion(self) -> bool:
+        """Whether the service's canaries have started, and its other replicas wait for a user."""
+        return self.update_status is not None and self.update_status.awaits_promotion
 
     @property
     def schedule(self) -> ScheduleStatus | None:

@@ -132,6 +132,16 @@ class RunningOperation(Object, frozen=True, kw_only=True, omit_defaults=False):
     stopped: tuple[str, ...]
 
 
+class CanaryNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """An update whose canaries await promotion. ``status`` lists it, but not as a problem."""
+
+    service: str
+    title: str
+    since: datetime
+    #: The command that promotes the update, and the command that rolls it back.
+    commands: tuple[str, str]
+
+
 class NodeCount(Object, frozen=True):
     """How many of the swarm's nodes are ready, without the workers that are down on purpose."""
 
@@ -199,6 +209,7 @@ class SwarmStatus(Object, frozen=True):
     #: The subjects of the problems that are about one service or volume, by the problem's ID.
     subjects: dict[str, ProblemSubject] = {}
     newer_images: tuple[ImageNotice, ...] = ()
+    canaries: tuple[CanaryNotice, ...] = ()
     clear_traffic: ClearTraffic | None = None
     ignored_limits: IgnoredLimits | None = None
     #: Whether the daily backups are in clear text until somebody has been shown the recovery key.

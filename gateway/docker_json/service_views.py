@@ -200,7 +200,8 @@ def service(obj: Service, status: Json | None = None, defaults: bool = False) ->
     if obj.previous_spec is not None:
         view["PreviousSpec"] = service_spec(obj.previous_spec, defaults)
     if obj.update_status is not None:
-        view["UpdateStatus"] = plain(msgspec.structs.replace(obj.update_status, facts=NO_FACTS))
+        shown = replace(obj.update_status, state=obj.update_status.docker_state, facts=NO_FACTS)
+        view["UpdateStatus"] = plain(shown)
         if facts := facts_json(obj.update_status.facts):
             view["UpdateStatus"][EXTRAS] = facts
     # Clients tell jobs from services by this field.
@@ -215,6 +216,7 @@ def service(obj: Service, status: Json | None = None, defaults: bool = False) ->
         "StoppedAt": obj.stopped and msgspec.to_builtins(obj.stopped.at),
         "PulledImage": obj.pulled_image,
         "Schedule": _schedule(obj),
+        "Canaries": obj.canaries and {"Slots": list(obj.canaries.slots)},
     }
     if any(state.values()):
         view[EXTRAS] = {key: value for key, value in state.items() if value}

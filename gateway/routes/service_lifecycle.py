@@ -1,5 +1,5 @@
 """The endpoints that act on a service without changing its spec, which Docker's API does not have: stop, start,
-signal, pull, and the move of a task. One more endpoint plans a rebalancing of the swarm's tasks.
+promote, signal, pull, and the move of a task. One more endpoint plans a rebalancing of the swarm's tasks.
 """
 
 from aiohttp import web
@@ -28,6 +28,13 @@ async def start(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.START_SERVICE, pb.StartServiceRequest(ref=request.match_info["ref"]))
     return json_response({"Warnings": list(reply.warnings)}) if reply.warnings else web.Response(status=204)
+
+
+async def promote(request: web.Request) -> web.Response:
+    """Lets a service's update go on from its canaries to all replicas, and does not wait for them."""
+    asked = pb.PromoteServiceRequest(ref=request.match_info["ref"])
+    await (await request.app[BACKEND].control()).call(calls.PROMOTE_SERVICE, asked)
+    return web.Response(status=204)
 
 
 async def send_signal(request: web.Request) -> web.Response:
@@ -73,6 +80,7 @@ def _number(request: web.Request, name: str) -> int:
 ROUTES = (
     Route("POST", "/pyswarm/services/{ref}/stop", stop, "operator"),
     Route("POST", "/pyswarm/services/{ref}/start", start, "operator"),
+    Route("POST", "/pyswarm/services/{ref}/promote", promote, "operator"),
     Route("POST", "/pyswarm/services/{ref}/signal", send_signal, "operator"),
     Route("POST", "/pyswarm/services/{ref}/pull", pull, "operator"),
     Route("POST", "/pyswarm/services/{ref}/move", move),

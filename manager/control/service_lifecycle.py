@@ -1,4 +1,4 @@
-"""Changes of a service that leave its spec as it is: stop, start, signals, and the image that was pulled."""
+"""Changes of a service that leave its spec as it is: stop, start, promotion, signals, and the pulled image."""
 
 import signal
 from collections import defaultdict
@@ -20,6 +20,7 @@ from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.engine_reach import require_rights_of
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
+from pyswarm.manager.tasks.orchestrator.canaries import promoted
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.features.stopped import restart_steps, started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
@@ -29,8 +30,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 
 
 class ServiceLifecycle(ControlHandlers):
-    """Handles the calls that stop, start and signal a service, and that record a pulled image. Runs on the leader
-    only.
+    """Handles the calls that stop, start, promote and signal a service, and that record a pulled image. Runs on
+    the leader only.
     """
 
     @handles(calls.STOP_SERVICE)
@@ -72,6 +73,16 @@ class ServiceLifecycle(ControlHandlers):
         steps = restart_steps(service, self._store.view.tasks.by_service(service.id))
         await commit_steps(self._store, steps, "service start")
         return pb.WarningsReply(warnings=warnings)
+
+    @handles(calls.PROMOTE_SERVICE)
+    async def promote(self, request: pb.PromoteServiceRequest, _context: HandlerContext) -> pb.Empty:
+        """Lets the service's update go on from its canaries to all replicas."""
+
+        def build(tx: Transaction) -> None:
+            tx.update(promoted(_own_service(tx.view, request.ref), tx.now))
+
+        await self._store.update(build, reason="service promote")
+        return pb.Empty()
 
     @handles(calls.SIGNAL_SERVICE)
     async def signal(self, request: pb.SignalServiceRequest, _context: HandlerContext) -> pb.Empty:

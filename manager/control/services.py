@@ -73,6 +73,7 @@ from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
+from pyswarm.manager.tasks.orchestrator.canaries import with_first_canaries, with_kept_canaries, without_canaries
 from pyswarm.manager.tasks.orchestrator.features.stopped import started
 from pyswarm.manager.tasks.orchestrator.meaning import only_takes_over
 from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
@@ -223,13 +224,15 @@ class ServiceChanges:
         auth_from: str = "",
         *,
         starts: bool = True,
+        skips_canaries: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Validates a new spec and gives it to a service. Returns the service with warnings.
 
         The current spec usually becomes the previous spec, the target of a rollback. The previous spec may stay
         instead while the current one is not yet known to work. If ``starts`` is false, a job service does not run
-        now and a stopped service stays stopped. New replicas may take ``existing`` volumes.
+        now and a stopped service stays stopped. With ``skips_canaries`` the spec goes to all replicas without
+        a promotion. New replicas may take ``existing`` volumes.
         """
         present = callers_view(self._store.view).services.find(ref)
         await run_check(specs.check_service, spec, present.spec)
@@ -241,6 +244,7 @@ class ServiceChanges:
             auth_in_request(registry_auth),
             auth_from,
             starts=starts,
+            skips_canaries=skips_canaries,
             existing=existing,
         )
 
@@ -299,6 +303,7 @@ class ServiceChanges:
         is_rollback: bool = False,
         is_restart: bool = False,
         starts: bool = True,
+        skips_canaries: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Gives a service the spec that ``change`` returns, in one transaction. Updates, restarts and rollbacks
@@ -335,6 +340,12 @@ class ServiceChanges:
                 ),
                 pulled_image=service.pulled_image if spec.image == service.spec.image else "",
             )
+            if is_rollback or skips_canaries:
+                changed = without_canaries(changed)
+            elif service.canaries is not None or is_restart:
+                changed = with_kept_canaries(service, changed, is_restart=is_restart)
+            else:
+                changed = with_first_canaries(service, changed, tasks, tx.view.nodes.get, on_trial=on_trial)
             # An update starts a stopped service: clients wait for its tasks, and Docker's client has no other way
             # to start a service.
             changed = started(changed, tx.view.services.by_name) if starts else not_started(changed, service, now)

@@ -171,6 +171,7 @@ STOP_SERVICE = Call(
     "StopService", pb.StopServiceRequest, pb.WarningsReply, IDEMPOTENT, "operator", _ALL_NODES_TIMEOUT_S
 )
 START_SERVICE = Call("StartService", pb.StartServiceRequest, pb.WarningsReply, IDEMPOTENT, "operator")
+PROMOTE_SERVICE = Call("PromoteService", pb.PromoteServiceRequest, pb.Empty, WRITE, "operator")
 SIGNAL_SERVICE = Call(
     "SignalService", pb.SignalServiceRequest, pb.Empty, WRITE, "operator", _ALL_NODES_TIMEOUT_S, permission="exec"
 )

@@ -666,6 +666,12 @@ class StartServiceRequest(_message.Message):
     ref: str
     def __init__(self, ref: _Optional[str] = ...) -> None: ...
 
+class PromoteServiceRequest(_message.Message):
+    __slots__ = ("ref",)
+    REF_FIELD_NUMBER: _ClassVar[int]
+    ref: str
+    def __init__(self, ref: _Optional[str] = ...) -> None: ...
+
 class MoveTaskRequest(_message.Message):
     __slots__ = ("ref", "slot", "node")
     REF_FIELD_NUMBER: _ClassVar[int]

@@ -15,8 +15,41 @@ from safeguard import (
 
 _LARGE_UPDATES = "component/manager/tasks/orchestrator/test_large_updates.py"
 _BURSTS = "unit/agent/tasks/test_bursts.py"
+_CANARIES = "component/manager/tasks/orchestrator/test_canaries.py"
 
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "canaries-only",
+        "a new task beside canaries gets the stable version",
+        "create_task",
+        "for_slot(service, action.slot or action.node_id)",
+        "service",
+        _CANARIES,
+    ),
+    safeguard(
+        "canary-watched-until-promotion",
+        "a canary that fails after the monitor period fails the update",
+        "_failed_early",
+        "is_canary(planning.service, task.slot_key)",
+        "False",
+        _CANARIES,
+    ),
+    safeguard(
+        "failed-canary-not-promoted",
+        "an update whose canary has failed is not promoted",
+        "promoted",
+        "is_halted(service)",
+        "False",
+        _CANARIES,
+    ),
+    safeguard(
+        "failed-version-not-stable",
+        "canaries after a failed update do not spread the version that has failed",
+        "with_first_canaries",
+        "on_trial and (",
+        "False and (",
+        _CANARIES,
+    ),
     safeguard(
         "burst-without-serving-tasks",
         "the report of a new task waits only while other tasks of its service serve",

@@ -68,7 +68,7 @@ class Auditor(StoreLoop):
         #: Tasks that had to leave a node, and those made because of a node.
         self._left: Counter[Key] = Counter()
         self._moved: Counter[Key] = Counter()
-        self._updates: Counter[tuple[Key, int]] = Counter()
+        self._updates: Counter[tuple[Key, tuple[int, int | None]]] = Counter()
         #: On which node a slot keeps the data of a volume.
         self._data: dict[tuple[Key, str], str] = {}
 
@@ -128,9 +128,11 @@ class Auditor(StoreLoop):
             return
         self._in_a_row.pop(key, None)
         if task.reason == act.UPDATE:
-            self._updates[key, task.spec_version] += 1
+            # A task of the stable version beside canaries has an older version than its update.
+            version = task.spec_version, None if service.canaries is None else service.spec_version
+            self._updates[key, version] += 1
             # With start-first the new task may be lost before it runs. Then the old one still has to be replaced.
-            times = self._updates[key, task.spec_version]
+            times = self._updates[key, version]
             assert times <= 1 + self._left[key], f"updated to one version {times} times: {task}"
         elif task.reason == MADE_BY_REBALANCE:
             assert [t.id for t in self.active(key)] == [task.replaces], f"moves no single task: {task}"
@@ -189,6 +191,8 @@ class Auditor(StoreLoop):
         elif why == act.UPDATE_PAUSED:
             self._left[key] += 1
             assert rollback.is_halted(self.services[task.service_id]), f"its update is not paused: {task}"
+        elif why == act.CANARY_GIVES_WAY:
+            assert not task.is_placed, f"a canary with a node gave way: {task}"
         elif why == act.SURPLUS or why == act.COMPLETED:
             self._left[key] += 1
             assert others or why == act.COMPLETED, f"there is no other: {task}"

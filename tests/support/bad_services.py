@@ -84,6 +84,10 @@ BAD_SERVICES: list[tuple[dict[str, Any], str]] = [
         'depends-on db: unknown condition "soon": it must be started, healthy or completed',
     ),
     ({"Pyswarm": {"DependsOn": [{"Service": "bad"}]}}, "depends-on: service bad cannot depend on itself"),
+    (
+        {"Labels": {"pyswarm.update.canary": "10%"}},
+        'invalid label pyswarm.update.canary "10%": it must be a number of replicas',
+    ),
     ({"Pyswarm": {"ProgressDeadline": -1}}, "update-progress-deadline cannot be negative"),
     ({"Pyswarm": {"VolumePlacement": "x"}}, 'invalid volume placement "x": it must be follow or free'),
     # mounts

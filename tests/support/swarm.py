@@ -166,7 +166,7 @@ class Swarm:
 
 def service_spec(name: str, replicas: int = 1, image: str = "busybox", **more: object) -> ServiceSpec:
     networks = tuple(NetworkAttachmentConfig(target=str(n)) for n in more.pop("networks", ()))  # type: ignore[attr-defined]
-    names = ("update_config", "rollback_config", "endpoint_spec", "pyswarm")
+    names = ("update_config", "rollback_config", "endpoint_spec", "pyswarm", "labels")
     of_service = {key: more.pop(key) for key in names if key in more}
     mode = more.pop("mode", None) or ServiceMode(replicated=ReplicatedMode(replicas=replicas))
     template = TaskSpec(container_spec=ContainerSpec(image=image), networks=networks, **more)  # type: ignore[arg-type]

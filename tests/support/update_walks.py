@@ -31,7 +31,8 @@ class UpdateWalk:
         # On full hosts, a new task cannot start first.
         order = "stop-first" if limit == "memory" else self.random.choice(["stop-first", "start-first"])
         self.config = UpdateConfig(parallelism=self.random.randint(1, 2), order=order, monitor_ns=SECOND_NS)
-        self.starts_first = order == "start-first" and limit == "none"
+        self.has_room = limit == "none"
+        self.starts_first = order == "start-first" and self.has_room
         #: The arguments of ``service_spec`` that both versions have.
         self.spec: dict[str, Any] = {"replicas": self.replicas, "update_config": self.config}
         if limit == "per-node":
@@ -56,9 +57,37 @@ class UpdateWalk:
         """Updates the service, may take another host away meanwhile, and checks the properties all along."""
         await self.user.update("web", image="v2", **self.spec)
         loss_step = self.random.randrange(50)
-        for step in range(round(duration_s / _STEP_S)):
-            if step == loss_step and step < 30:
-                await self._take_away("node-h2")
+        if loss_step < 30:
+            await self.watch(*properties, duration_s=loss_step * _STEP_S)
+            await self._take_away("node-h2")
+            duration_s -= loss_step * _STEP_S
+        await self.watch(*properties, duration_s=duration_s)
+
+    async def disturb(self) -> None:
+        """Lets one thing happen that must not spread an update: a crash of an old task, a change of scale or of
+        the leader, the return of the hosts, or a further update.
+        """
+        event = self.random.choice(["crash", "scale", "election", "return", "update"])
+        old = [task for task in self.running() if task.spec.container_spec.image == "v1"]
+        if event == "crash" and old:
+            await self.swarm.agents.fail(self.random.choice(old).id)
+        elif event == "scale":
+            self.replicas = self.spec["replicas"] = self.random.randint(1, self.hosts + 2)
+            await self.user.update("web", image=self.user.image("web"), **self.spec)
+        elif event == "election":
+            await self.swarm.depose()
+            self.swarm.lead()
+        elif event == "return":
+            for node_id in ("node-h1", "node-h2"):
+                await self.swarm.agents.heal(node_id)
+                await self.swarm.agents.set_availability(node_id, NodeAvailability.ACTIVE)
+        elif event == "update" and (self.has_room or self.user.service("web").awaits_promotion):
+            # On full hosts, a waiting replica would take the room of a new task that is replaced before it runs.
+            await self.user.update("web", image=f"{self.user.image('web')}.1", **self.spec)
+
+    async def watch(self, *properties: Callable[["UpdateWalk"], None], duration_s: float) -> None:
+        """Lets the time pass, and checks the properties all along."""
+        for _ in range(round(duration_s / _STEP_S)):
             await self.swarm.clock.advance(_STEP_S)
             for check in properties:
                 check(self)

@@ -4,6 +4,7 @@ from typing import Any
 
 from pyswarm.common.types import Service, Task
 from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.tasks.orchestrator.canaries import promoted
 from support.swarm import Swarm, service_spec
 
 
@@ -25,6 +26,9 @@ class User:
 
     async def roll_back(self, name: str) -> Service:
         return (await self.actions.rollback(name, self.service(name).version.index)).service
+
+    async def promote(self, name: str) -> None:
+        await self.swarm.store.update(lambda tx: tx.update(promoted(self.service(name), tx.now)))
 
     def service(self, name: str) -> Service:
         found = self.swarm.store.view.services.by_name(name)

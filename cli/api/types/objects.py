@@ -44,6 +44,11 @@ class ServiceState(TypedDict, total=False):
     StoppedAt: str
     PulledImage: str
     Schedule: ScheduleStatus
+    Canaries: Canaries
+
+
+class Canaries(TypedDict, total=False):
+    Slots: list[str]
 
 
 class ScheduleStatus(TypedDict, total=False):

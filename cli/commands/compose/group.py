@@ -42,6 +42,9 @@ _COMMANDS = {
     "port": LazyCommand(
         "commands.compose.containers.port", "port", "Print the address at which a port is published"
     ),
+    "promote": LazyCommand(
+        "commands.compose.lifecycle.promote", "promote", "Give the version of the canaries to all replicas"
+    ),
     "ps": LazyCommand("commands.compose.ps", "ps", "List the project's tasks"),
     "pull": LazyCommand("commands.compose.lifecycle.pull", "pull", "Look up newer images, for the next 'up'"),
     "restart": LazyCommand("commands.compose.lifecycle.start", "restart", "Replace the tasks of services"),

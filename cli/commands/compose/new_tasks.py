@@ -22,6 +22,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import is_idle
+from pyswarm.cli.tasks.canaries import awaits_promotion
 from pyswarm.cli.tasks.running import NotRunning
 from pyswarm.cli.tasks.states import is_complete, is_live, is_stopped, reason_to_stay_ended, slot_of
 from pyswarm.common.command_lines import quoted_command
@@ -150,7 +151,8 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
 
 
 def _is_update_paused(service: Service) -> bool:
-    return service.get("UpdateStatus", {}).get("State") in ("paused", "rollback_paused")
+    is_paused = service.get("UpdateStatus", {}).get("State") in ("paused", "rollback_paused")
+    return is_paused and not awaits_promotion(service)
 
 
 def _was_rolled_back(service: Service) -> bool:

@@ -16,6 +16,7 @@ from pyswarm.cli.parsing.typed_command import typed_command, typed_compose, type
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.messages import advise, conclude, warnings_last, withdraw_warnings
 from pyswarm.cli.shared.output import warn
+from pyswarm.cli.tasks.canaries import project_advice
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 
@@ -175,6 +176,7 @@ def _conclude(
 
     project, translation, choices = selection
     started = to_start(plan, translation, choices)
+    advise(*project_advice(project.name, after.services.values()))
     if plan.is_empty and not started:
         conclude(unchanged_line(project, translation, choices, plan._replace(before=after), builds=builds))
         return

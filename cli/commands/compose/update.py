@@ -14,9 +14,10 @@ from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.history.rehearsal import change_lines, rehearsed_changes
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.cli.shared.messages import conclude
+from pyswarm.cli.shared.messages import advise, conclude
 from pyswarm.cli.shared.output import emit, emit_lines, warn
 from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.cli.tasks.canaries import project_advice
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -55,8 +56,10 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
                 _send(client, before.services[spec["Name"]], spec)
         with recorder.waiting():
             names = [spec["Name"] for spec in specs]
-            wait_until_up(client, project, names, before, is_changed=True, way_back=recorder.way_back)
-    conclude(f"Project {project} runs the rehearsed images")
+            after = wait_until_up(client, project, names, before, is_changed=True, way_back=recorder.way_back)
+    advice = project_advice(project, after.services.values())
+    conclude(f"Project {project} runs the rehearsed images{' on its canaries' if advice else ''}")
+    advise(*advice)
 
 
 def _with_new_image(service: Service, change: Any, resolver: ImageResolver) -> ServiceSpec:

@@ -10,6 +10,7 @@ from pyswarm.cli.specs.domains import served_domains
 from pyswarm.cli.specs.mode import completions_of, mode_of
 from pyswarm.cli.specs.ports import published_ports
 from pyswarm.cli.specs.schedule import next_run
+from pyswarm.cli.tasks.canaries import awaits_promotion, wait_text
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.cli.tasks.table import short_image
 
@@ -41,12 +42,13 @@ def print_services(services: list[Service], quiet: bool, form: str | None) -> No
     rows: list[Row] = []
     for service in services:
         spec = service["Spec"]
+        replicas = _stopped(spec) if is_stopped(service) else _replicas(spec, service["ServiceStatus"])
         rows.append(
             {
                 "ID": truncated_id(service["ID"]),
                 "Name": spec["Name"],
                 "Mode": mode_of(spec).replace("-", " "),
-                "Replicas": _stopped(spec) if is_stopped(service) else _replicas(spec, service["ServiceStatus"]),
+                "Replicas": f"{replicas} ({wait_text(service)})" if awaits_promotion(service) else replicas,
                 "Image": short_image(spec["TaskTemplate"]["ContainerSpec"]["Image"]),
                 "Ports": published_ports(service),
                 "Domains": ", ".join(served_domains(service)),

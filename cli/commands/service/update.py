@@ -1,4 +1,4 @@
-"""``pyswarm service update`` and ``pyswarm service rollback``."""
+"""``pyswarm service update``, ``pyswarm service promote`` and ``pyswarm service rollback``."""
 
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
 from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.cli.specs.values import LABEL
 from pyswarm.cli.tasks.progress.convergence import wait_converged
+from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.text import escaped
 
@@ -131,6 +132,20 @@ def update(client: Client, service: str, **given: Any) -> None:
             is_forced=given["force"],
             last_lines=addresses,
         )
+
+
+@command("promote", "pyswarm service promote web")
+@click.argument("service", metavar="SERVICE")
+@click.option("-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for convergence")
+@click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
+@pass_client
+def promote(client: Client, service: str, detach: bool, quiet: bool) -> None:
+    """Give the version of the canaries to all replicas."""
+    found = client.one("services", service)
+    client.post(f"/pyswarm/services/{found['ID']}/promote")
+    emit(service)
+    if not (detach or is_stopped(found)):
+        wait_converged(client, found["ID"], quiet=quiet)
 
 
 @command("rollback", "pyswarm service rollback web")

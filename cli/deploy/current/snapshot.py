@@ -11,6 +11,7 @@ from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.shared.output import natural
 from pyswarm.cli.shared.units import parse_time
+from pyswarm.cli.tasks.canaries import awaits_promotion
 from pyswarm.cli.tasks.states import has_ended, has_process, is_live, name_of, slot_of
 
 if TYPE_CHECKING:
@@ -21,7 +22,8 @@ class ProjectSnapshot(NamedTuple):
     """A project's services and tasks, and the swarm's nodes, at one moment.
 
     Services are keyed by their names in the swarm, tasks by their service's id, and nodes by id. ``up_to_date``
-    has the ids of the tasks that match their service's spec.
+    has the ids of the tasks that match their service's spec, or that are to run beside canaries which await
+    promotion.
     """
 
     services: dict[str, Service]
@@ -101,6 +103,8 @@ def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapsho
     # The services are read after the tasks: once a rollback has made the old tasks up to date again, its status is
     # seen too.
     services = {service["Spec"]["Name"]: service for service in client.listed("services", filters)}
+    for service in filter(awaits_promotion, services.values()):
+        up_to_date.update(task["ID"] for task in tasks.get(service["ID"], ()) if is_live(task))
     return ProjectSnapshot(
         services, dict(tasks), up_to_date, {node["ID"]: node for node in client.listed("nodes")}
     )

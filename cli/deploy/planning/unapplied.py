@@ -10,6 +10,7 @@ from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.tasks.canaries import awaits_promotion
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.docker.isolation_options import ISOLATION_OPTIONS
@@ -88,7 +89,7 @@ def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str
     behind = [
         name
         for name, service in sorted(snapshot.services.items())
-        if name in names and snapshot.outdated_tasks(service)
+        if name in names and (snapshot.outdated_tasks(service) or awaits_promotion(service))
     ]
     caveats = list(limits)
     if behind:

@@ -32,6 +32,7 @@ from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled, schedule_status
+from pyswarm.cli.tasks.canaries import awaits_promotion, wait_text
 from pyswarm.cli.tasks.states import (
     awaits_port,
     extras_of,
@@ -291,7 +292,7 @@ class _ServiceHealth:
         next snapshot can show whether the update is rolled back.
         """
         update, task = _update_of(service), self._last_failed
-        state = update.get("State", "")
+        state = "" if awaits_promotion(service) else update.get("State", "")
         facts = update_facts(update)
         note = update_messages.from_note_on(facts)
         message = update.get("Message", "").removesuffix(note)
@@ -340,7 +341,9 @@ class _ServiceHealth:
         stable_s = CLIENT_STABLE_AFTER_FAILURE_S if self._last_failed else CLIENT_STABLE_S
         readiness = readiness_of(slots, stable_s, strict=True)
         if readiness is Readiness.UP:
-            return ServiceProgress(Phase.UP, count)
+            return ServiceProgress(
+                Phase.UP, f"{count}, {wait_text(service)}" if awaits_promotion(service) else count
+            )
         if readiness is Readiness.VERIFYING:
             return ServiceProgress(self._moving_phase, f"{count}, verifying")
         waiting = [task for task in live if task not in serving]

@@ -11,6 +11,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.api.causes import task_causes, update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
 from pyswarm.cli.shared.display import Display
@@ -18,9 +19,18 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.pacing import pause_for_many_tasks
 from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
+from pyswarm.cli.tasks.canaries import awaits_promotion, has_canaries
 from pyswarm.cli.tasks.progress.tasks import ProgressView, ServiceSnapshot, view_of
 from pyswarm.cli.tasks.progress.update_outcome import UpdateOutcome
-from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.cli.tasks.states import (
+    is_being_removed,
+    is_live,
+    is_running,
+    is_stopped,
+    reason_to_stay_ended,
+    slot_of,
+)
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.services.readiness import CLIENT_STABLE_S
 
@@ -43,7 +53,8 @@ def wait_converged(
     last_lines: Sequence[str] = (),
 ) -> bool:
     """Shows a service's progress, and returns True once its tasks have run with the current spec for the monitor
-    period (``--update-monitor``), the managers report its update as completed, or a job is complete.
+    period (``--update-monitor``), the managers report its update as completed or as awaiting promotion, or a
+    job is complete.
 
     Raises CliError, for example for tasks that failed for good, for a service that is removed meanwhile, for an
     update that is paused or leaves tasks failing, and for an update that is rolled back, unless the user has
@@ -100,11 +111,14 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         if outcome.observe(service, done, display):
             outcome.tell(False, display)
             break
+        if awaits_promotion(service) and _have_all_started(service, tasks):
+            outcome.tell_of_canaries(service, display)
+            break
         monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or CLIENT_STABLE_S
         now = time.monotonic()
         seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
-            if done and now - since >= monitor_s:
+            if done and now - since >= monitor_s and not (has_canaries(service) and tasks):
                 outcome.tell(True, display)
                 break
             if service.get("JobStatus") is not None:
@@ -126,9 +140,26 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
     return service
 
 
+def _have_all_started(service: Service, tasks: list[Task]) -> bool:
+    """Returns whether each replica of a service whose canaries await promotion runs or can find no node. A
+    scale-up does not end that wait, so the status does not tell. Failing canaries are not waited for.
+    """
+    if update_facts(service["UpdateStatus"]).failing:
+        return True
+    live = [task for task in tasks if is_live(task)]
+    slots = {slot_of(t) for t in tasks if is_live(t) or (reason_to_stay_ended(t) and not is_being_removed(t))}
+    replicated = service["Spec"]["Mode"].get("Replicated")
+    if replicated is not None and len(slots) != replicated["Replicas"]:
+        return False
+    waiting = {slot_of(task) for task in live if not is_running(task)} - {
+        slot_of(t) for t in live if is_running(t)
+    }
+    return all(TaskCause.NO_SUITABLE_NODE in task_causes(task) for task in live if slot_of(task) in waiting)
+
+
 def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[Node]]:
-    """Returns the service, the tasks of its current spec, and all nodes. Raises CliError if the service was
-    removed or stopped.
+    """Returns the service, the tasks of its current spec, and all nodes. While canaries await promotion, the
+    tasks of the stable version count too. Raises CliError if the service was removed or stopped.
     """
     try:
         service = client.one("services", service_id)
@@ -138,5 +169,6 @@ def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[No
         raise
     if is_stopped(service):
         raise CliError("the service was stopped while it was being waited for")
-    tasks = client.listed("tasks", {"service": [service_id], "_up-to-date": ["true"]})
+    of_spec = {} if awaits_promotion(service) else {"_up-to-date": ["true"]}
+    tasks = client.listed("tasks", {"service": [service_id], **of_spec})
     return service, tasks, client.listed("nodes")

@@ -1,4 +1,4 @@
-"""Finds out how a rolling update ends: converged, paused, rolled back, or complete with failing tasks."""
+"""Finds out how a rolling update ends: converged, paused, rolled back, at its canaries, or with failing tasks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.causes import task_causes, update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.messages import warn_last
+from pyswarm.cli.shared.messages import add_advice, warn_last
+from pyswarm.cli.tasks.canaries import awaits_promotion, service_advice, wait_text
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.states import has_failed, is_live, name_of, obstacle_of, one_line
 from pyswarm.common.causes import TaskCause, UpdateCause, UpdateFacts
@@ -48,7 +49,7 @@ class UpdateOutcome:
         status = service.get("UpdateStatus") or {}
         state, message = status.get("State", ""), status.get("Message", "")
         facts = update_facts(status)
-        if state in _PAUSED:
+        if state in _PAUSED and not awaits_promotion(service):
             raise CliError(f"{_PAUSED[state]}: {self._explained(message, facts)}")
         if state == "rollback_started":
             if not self.is_going_back and message:
@@ -89,6 +90,16 @@ class UpdateOutcome:
         if self._failing:
             kind = "rollback" if self.is_going_back else "update"
             raise CliError(f"service {kind} completed, but {self._failing}{self._reason(UpdateFacts())}")
+
+    def tell_of_canaries(self, service: Service, lines: Lines) -> None:
+        """Shows that the service's canaries await promotion, and has the command end with the ways to go on.
+        Raises CliError if the update has tolerated canaries that fail.
+        """
+        if self._failing:
+            raise CliError(f"the canaries await promotion, but {self._failing}{self._reason(UpdateFacts())}")
+        lines.set("verify", wait_text(service))
+        self._warn_of_unplaced()
+        add_advice(*service_advice(service["Spec"]["Name"]))
 
     def _warn_of_unplaced(self) -> None:
         """Has the command end by naming the replicas that still wait for a node, with the scheduler's reason."""

@@ -103,7 +103,7 @@ class ProjectRollback(ControlHandlers):
             warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
         for spec in releasing_specs(self._store.view, plan):
             version = self._store.view.services.find(spec.name).version.index
-            release = partial(self._services.update, spec.name, version, spec, starts=False)
+            release = partial(self._services.update, spec.name, version, spec, starts=False, skips_canaries=True)
             await step(calls.UPDATE_SERVICE.name, spec.name, release)
         for change in plan.services:
             view, name = self._store.view, change.wanted.name
@@ -113,7 +113,7 @@ class ProjectRollback(ControlHandlers):
             else:
                 version = view.services.find(name).version.index
                 call = calls.UPDATE_SERVICE.name
-                put = partial(self._services.update, name, version, spec, starts=False)
+                put = partial(self._services.update, name, version, spec, starts=False, skips_canaries=True)
             warnings += (await step(call, name, put)).warnings
         return pb.WarningsReply(warnings=warnings)
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.schedules import read_schedule
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import (
     ReplicatedJob,
     ReplicatedMode,
@@ -15,6 +15,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     UpdateConfig,
 )
+from pyswarm.common.types.service import CANARY_LABEL
 
 #: The most replicas of a service. It is far more than one cluster runs, but keeps a typing error from making a
 #: million tasks.
@@ -31,6 +32,7 @@ def check_mode(spec: ServiceSpec) -> None:
         raise InvalidArgument("must specify only one service mode")
     if read_schedule(spec.labels) is not None and not mode.is_job:
         raise InvalidArgument("only a job can have a schedule: create it with --mode replicated-job or global-job")
+    _check_canaries(spec)
     if mode.is_job:
         if spec.update_config is not None or spec.rollback_config is not None:
             raise InvalidArgument("Jobs may not have an update config")
@@ -39,6 +41,16 @@ def check_mode(spec: ServiceSpec) -> None:
             _check_number(spec.completions, "Total completed jobs must not be negative")
     elif not mode.is_global:
         _check_number(spec.replicas, "Number of replicas must be non-negative")
+
+
+def _check_canaries(spec: ServiceSpec) -> None:
+    text = spec.labels.get(CANARY_LABEL)
+    if text is None:
+        return
+    if not is_number(text) or len(text) > len(str(MAX_REPLICAS)):
+        raise InvalidArgument(f'invalid label {CANARY_LABEL} "{excerpt(text)}": it must be a number of replicas')
+    if spec.mode.is_job:
+        raise InvalidArgument(f"a job cannot have canaries: leave out --update-canary or the label {CANARY_LABEL}")
 
 
 def _check_number(number: int, negative: str) -> None:

@@ -180,9 +180,9 @@ def _service_changes(old: Service, new: Service) -> dict[str, str]:
     _add_if_changed(changes, "stopped", str(old.stopped is not None).lower(), str(new.stopped is not None).lower())
     if new.update_status is not None:
         if old.update_status is None:
-            changes["updatestate.new"] = new.update_status.state
+            changes["updatestate.new"] = new.update_status.docker_state
         else:
-            _add_if_changed(changes, "updatestate", old.update_status.state, new.update_status.state)
+            _add_if_changed(changes, "updatestate", old.update_status.docker_state, new.update_status.docker_state)
     return changes
 
 

@@ -65,6 +65,7 @@ class Check(Enum):
     CLEAR_TRAFFIC = "clear-traffic"
     IGNORED_LIMITS = "ignored-limits"
     NEWER_IMAGES = "newer-images"
+    CANARIES = "canaries"
     SUBJECTS = "subjects"
 
     def __init__(self, label: str, *prefixes: str) -> None:

@@ -43,6 +43,7 @@ from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.image_checks import ImageNotice
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
+    CanaryNotice,
     ClearTraffic,
     IgnoredLimits,
     OpenPort,
@@ -57,6 +58,7 @@ from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
+from pyswarm.manager.monitoring.status.canaries import canary_notices
 from pyswarm.manager.monitoring.status.checks import Check, Checks, unexamined_id
 from pyswarm.manager.monitoring.status.clear_traffic import clear_traffic
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
@@ -222,6 +224,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         ignored_limits=hints.ignored_limits,
         host_loss=hints.host_loss,
         newer_images=hints.newer_images,
+        canaries=hints.canaries,
     )
 
 
@@ -294,6 +297,7 @@ class _Hints:
     ignored_limits: IgnoredLimits | None = None
     host_loss: str = ""
     newer_images: tuple[ImageNotice, ...] = ()
+    canaries: tuple[CanaryNotice, ...] = ()
 
 
 def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks) -> _Hints:
@@ -310,6 +314,8 @@ def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks
         hints.host_loss = swarm_summary(view, facts.loss_plans)
     with checks.running(Check.NEWER_IMAGES):
         hints.newer_images = image_notices(view)
+    with checks.running(Check.CANARIES):
+        hints.canaries = canary_notices(view)
     return hints
 
 

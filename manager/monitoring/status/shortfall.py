@@ -243,8 +243,9 @@ class _Waits:
         if key not in self._by_awaited:
             self._by_awaited[key] = EPOCH  # Services that wait for each other have no excuse.
             times = (self._task_until(service, task, must_end) for task in self._view.tasks.by_service(service.id))
-            # An update has a deadline of its own.
-            until = self._now if rollback.is_active(service) else max(times, default=EPOCH)
+            # An update has a deadline of its own, unless it waits for a user.
+            has_deadline = rollback.is_active(service) and not service.awaits_promotion
+            until = self._now if has_deadline else max(times, default=EPOCH)
             self._by_awaited[key] = until + _STEP_TIME
         return self._by_awaited[key]
 

@@ -36,6 +36,7 @@ from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
+from pyswarm.manager.tasks.orchestrator.canaries import for_slot
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
@@ -215,7 +216,7 @@ def _consecutive_failures(view: View, service: Service, task: Task) -> list[Task
     )
     if task.status.state.ended:
         is_replaced = len(earlier) + 1 < sum(other.job_iteration == task.job_iteration for other in in_slot)
-        if is_replaced or not is_clean(service, task, view.nodes.get(task.node_id)):
+        if is_replaced or not is_clean(for_slot(service, task.slot_key), task, view.nodes.get(task.node_id)):
             return []
         if _has_left_site_down(view, service, task):
             return [task]

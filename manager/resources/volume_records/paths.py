@@ -359,6 +359,8 @@ def _may_roll_back(view: View, service: Service) -> bool:
     """Returns whether an update of the service is under way or about to begin, so that a rollback may still
     follow.
     """
+    if service.canaries is not None:
+        return True
     if service.update_status is not None and service.update_status.state == "updating":
         return True
     wanted = (task for task in view.tasks.by_service(service.id) if task.is_wanted and not task.status.state.ended)

@@ -47,6 +47,7 @@ SERVICE_REMOVED: Final = "service removed"
 SERVICE_STOPPED: Final = Caused("service stopped", DecisionCause.SERVICE_STOPPED)
 SERVICE_STARTED: Final = Caused("service started again", DecisionCause.SERVICE_STARTED)
 UPDATE_PAUSED: Final = "the update is paused, and the old task has to be replaced"
+CANARY_GIVES_WAY: Final = "another replica becomes the canary, as this one has no node"
 SURPLUS: Final = "another task has this slot"
 ENDED: Final = Caused("ended", DecisionCause.ENDED)
 #: The reason of a sidecar's task that is replaced together with its owner's.
@@ -70,7 +71,7 @@ def is_given_up(task: Task) -> bool:
 
 class CreateTask(msgspec.Struct, frozen=True):
     """An action that creates a task from the service's current spec, or during a paused update from the spec of
-    the task that it replaces (``old_settings.py``).
+    the task that it replaces (``old_settings.py``). Beside canaries it gets the stable version (``canaries.py``).
 
     With ``desired`` READY the task is held: its node prepares it, but does not start it until a later action says
     so. For a global service ``slot`` is 0 and ``node_id`` is the task's node. ``detail`` explains ``reason`` to
@@ -151,6 +152,12 @@ class SetUpdateStatus(msgspec.Struct, frozen=True):
     status: UpdateStatus | None
 
 
+class SetCanaries(msgspec.Struct, frozen=True):
+    """An action that stores which slots are the canaries of the service's update."""
+
+    slots: tuple[str, ...]
+
+
 class SetJobStatus(msgspec.Struct, frozen=True):
     """An action that stores the status of a scheduled job.
 
@@ -192,7 +199,7 @@ class MeetDependencies(msgspec.Struct, frozen=True):
 
 
 TaskAction = ChangeTask | WaitFor | SetDomainPort | DeleteTask | OrphanTask
-ServiceAction = SetUpdateStatus | SetJobStatus | RollBack | NoteVersion | MeetDependencies
+ServiceAction = SetUpdateStatus | SetCanaries | SetJobStatus | RollBack | NoteVersion | MeetDependencies
 Action = CreateTask | TaskAction | ServiceAction
 
 

@@ -13,10 +13,8 @@ from pyswarm.common.causes import caused
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
-    JobStatus,
     RegistryAuth,
     Service,
-    ServiceSpec,
     Task,
     TaskEvent,
     TaskState,
@@ -45,12 +43,14 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     OrphanTask,
     RollBack,
     ServiceAction,
+    SetCanaries,
     SetDomainPort,
     SetJobStatus,
     Step,
     TaskAction,
     WaitFor,
 )
+from pyswarm.manager.tasks.orchestrator.canaries import as_stable_task, for_slot
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
 from pyswarm.manager.tasks.orchestrator.old_settings import with_settings_for_pause
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
@@ -155,7 +155,11 @@ def carry_out(tx: Transaction, step: Step) -> bool:
 
 def create_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     """Creates a task of the service, and returns it as it is stored."""
-    task = with_image_volumes(tx.view.volumes.values(), _new_task(tx, service, action))
+    target = for_slot(service, action.slot or action.node_id)
+    task = _new_task(tx, target, action)
+    if target is not service:
+        task = as_stable_task(service, task, tx.now)
+    task = with_image_volumes(tx.view.volumes.values(), task)
     tx.create(task)
     return tx.view.tasks.get(task.id) or task
 
@@ -176,12 +180,13 @@ def _end_excuses(tx: Transaction, step: Step) -> None:
                 tx.update(task)
 
 
-def _requested_state(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None, ServiceRecovery | None]:
+def _requested_state(service: Service) -> tuple[object, ...]:
     """Returns the fields of a service that must not change between planning a step and committing it.
 
     The spec's version is among them, because a user may send the same spec again.
     """
-    return service.spec, service.spec_version, service.stopped is None, service.job_status, service.recovery
+    is_started = service.stopped is None
+    return service.spec, service.spec_version, is_started, service.job_status, service.recovery, service.canaries
 
 
 def _is_unchanged(view: View, task: Task) -> bool:
@@ -206,6 +211,8 @@ def _changed_service(tx: Transaction, service: Service, action: ServiceAction) -
         if recovery is not None and recovery.is_waiting:
             recovery = ServiceRecovery(at=tx.now)
         return replace(service, dependencies_met=tx.now, recovery=recovery)
+    if isinstance(action, SetCanaries):
+        return replace(service, canaries=service.canaries and replace(service.canaries, slots=action.slots))
     if isinstance(action, SetJobStatus):
         if _iteration(service) != action.status.job_iteration.index:
             service = replace(service, spec=with_newest(tx.view, service.spec), dependencies_met=None)

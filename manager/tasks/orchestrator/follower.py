@@ -19,6 +19,7 @@ from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction
 from pyswarm.manager.consensus.state.references import users_of
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import newest_of, with_newest
+from pyswarm.manager.tasks.orchestrator.canaries import with_kept_canaries
 from pyswarm.manager.tasks.orchestrator.plan_rollback import updated
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 
@@ -138,5 +139,5 @@ def _apply_new_versions(tx: Transaction, service_id: str) -> bool:
     if service is None or found is None:
         return False
     on_trial = is_on_trial(service, tx.view.tasks.by_service(service.id), tx.view.nodes.get, tx.now)
-    tx.update(updated(service, found.spec, on_trial=on_trial))
+    tx.update(with_kept_canaries(service, updated(service, found.spec, on_trial=on_trial)))
     return True

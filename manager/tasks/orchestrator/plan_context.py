@@ -22,6 +22,7 @@ from pyswarm.manager.consensus.state.taskhistory import (
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.resources.volume_records.shared_databases import outlasts_silence
+from pyswarm.manager.tasks.orchestrator.canaries import is_canary, stable_service
 from pyswarm.manager.tasks.orchestrator.capacity import ServiceCapacity
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -64,6 +65,11 @@ class PlanContext:
         self.omitted = omitted
         self.emptying = emptying
         self.fitness = Fitness(service, nodes, overbooked)
+        #: The service as the slots other than its canaries see it.
+        self._stable = stable_service(service)
+        self._stable_fitness = (
+            self.fitness if self._stable is service else Fitness(self._stable, nodes, overbooked)
+        )
         self.is_job = service.spec.mode.is_job
         #: The desired state of a task that is not held.
         self.goal = TaskState.COMPLETE if self.is_job else TaskState.RUNNING
@@ -87,14 +93,23 @@ class PlanContext:
         """Requests that the service is planned again no later than ``at_s``."""
         self.wake_at_s = at_s if self.wake_at_s is None else min(self.wake_at_s, at_s)
 
+    def service_for(self, slot_key: int | str) -> Service:
+        """Returns the service with the spec that this slot is to run."""
+        return self.service if is_canary(self.service, slot_key) else self._stable
+
+    def fitness_for(self, slot_key: int | str) -> Fitness:
+        """Returns what judges nodes by the spec that this slot is to run."""
+        return self.fitness if is_canary(self.service, slot_key) else self._stable_fitness
+
     def is_clean(self, task: Task) -> bool:
-        """Returns whether the task is up to date with the service's spec.
+        """Returns whether the task is up to date with the spec that its slot is to run.
 
         The result is cached, because an update asks several times.
         """
         known = self._clean.get(task.id)
         if known is None:
-            known = self._clean[task.id] = is_clean(self.service, task, self.nodes.get(task.node_id))
+            service = self.service_for(task.slot_key)
+            known = self._clean[task.id] = is_clean(service, task, self.nodes.get(task.node_id))
         return known
 
     def is_kept(self, task: Task) -> bool:

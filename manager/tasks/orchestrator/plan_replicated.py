@@ -3,7 +3,7 @@
 - Slots are numbered from 1, and as many are alive as the service has replicas.
 - A slot is alive when it has a task that is to run, or a task that ended and is not restarted.
 - Scaling up first fills the slots that the service had before a user stopped it, then the lowest free slots.
-  Scaling down first removes slots without a node, then slots on the nodes that have the most.
+  Scaling down first removes slots without a node, then slots on the nodes that have the most, and canaries last.
 - All changes that a plan makes to one slot are one step, so that for example the stop of a task and the creation
   of its replacement are stored together.
 """
@@ -67,6 +67,8 @@ def _scale_up_waits(planning: PlanContext, slots: Sequence[PlannedSlot]) -> bool
     """Returns whether added replicas wait, because they would get a spec whose update waits for other services.
     A slot that has lost its task is filled at once.
     """
+    if planning.service.canaries is not None:
+        return False  # they get the stable version
     is_held = bool(planning.update_waits_for) and not planning.waits_for and not planning.paused
     return is_held and all(slot.alive for slot in slots) and any(slot.is_dirty() for slot in slots)
 
@@ -192,7 +194,7 @@ def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
     """Returns the ``excess`` slots to remove when a service is scaled down.
 
     Slots without a node go first, then slots on the nodes that have the most replicas of the service. Among
-    equals, slots that do not run yet go first, then the highest numbers.
+    equals, slots that do not run yet go first, then the highest numbers. Canaries go last.
     """
     copies: Counter[str] = Counter()
     ranked: list[tuple[bool, int, bool, int, PlannedSlot]] = []
@@ -200,7 +202,7 @@ def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
         node_id = _node_of(slot)
         copies[node_id] += 1
         ranked.append((not node_id, copies[node_id], not slot.is_running, slot.number, slot))
-    ranked.sort(key=lambda entry: entry[:4], reverse=True)
+    ranked.sort(key=lambda entry: (not entry[4].is_canary, *entry[:4]), reverse=True)
     return [entry[4] for entry in ranked[:excess]]
 
 

@@ -43,8 +43,8 @@ def is_halted(service: Service) -> bool:
 
 
 def is_unfinished(service: Service) -> bool:
-    """Returns whether an update or a rollback of the service is under way or paused."""
-    return is_active(service) or is_halted(service)
+    """Returns whether an update or a rollback of the service is under way or paused, or has canaries."""
+    return is_active(service) or is_halted(service) or service.canaries is not None
 
 
 def can_keep_old_settings(service: Service) -> bool:
@@ -104,7 +104,7 @@ def with_new_deadline(service: Service, at: datetime) -> Service:
     """
     status = service.update_status
     is_late = is_halted(service) and _facts(service).cause is UpdateCause.NO_PROGRESS
-    if status is None or not (status.state == UPDATING or is_late):
+    if status is None or status.awaits_promotion or not (status.state == UPDATING or is_late):
         return service
     if status.state == ROLLBACK_PAUSED:
         return replace(
@@ -126,8 +126,8 @@ def rolling_back(at: datetime, facts: UpdateFacts = _REQUESTED) -> UpdateStatus:
 
 
 def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
-    """Returns the service with the new ``spec`` and no update status. Its current spec and registry credentials
-    are kept as the previous ones, for a rollback.
+    """Returns the service with the new ``spec``, and without update status and canaries. Its current spec and
+    registry credentials are kept as the previous ones, for a rollback.
     """
     return replace(
         service,
@@ -136,6 +136,7 @@ def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
         previous_pull_auth=service.pull_auth,
         spec_version=service.version.index,
         update_status=None,
+        canaries=None,
         dependencies_met=_dependencies_met(service, spec),
         previous_dependencies_met=service.dependencies_met,
     )
@@ -216,6 +217,11 @@ def completed(service: Service, at: datetime, failing: int = 0, unplaced: int = 
     facts = _facts(service) if _facts(service).reason else _with_note(UpdateFacts(), service)
     facts = dataclasses.replace(facts, failing=failing, unplaced=unplaced)
     return _status(ROLLBACK_COMPLETED, facts, started_at(service), at)
+
+
+def awaiting_promotion(service: Service, failing: int) -> UpdateStatus:
+    """Returns the status of an update whose canaries have started. ``failing`` is as for ``completed``."""
+    return _status(UPDATING, UpdateFacts(UpdateCause.AWAITS_PROMOTION, failing=failing), started_at(service))
 
 
 def cannot_roll_back(service: Service, why: str) -> UpdateStatus:

@@ -40,6 +40,7 @@ from pyswarm.manager.consensus.state.taskhistory import (
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database, written_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
+from pyswarm.manager.tasks.orchestrator.canaries import is_canary
 from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times, was_start_cut_short
 from pyswarm.manager.tasks.orchestrator.move import move_among
 from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
@@ -70,8 +71,8 @@ class PlannedSlot:
 
     # A plan of a large service makes many slots.
     __slots__ = (
-        "_former", "_is_open", "_planning", "_unreachable", "actions", "created", "done", "gave_up", "leaving",
-        "node_id", "number", "settled", "tasks", "wanted",
+        "_fitness", "_former", "_is_open", "_planning", "_unreachable", "actions", "created", "done", "gave_up",
+        "leaving", "node_id", "number", "settled", "tasks", "wanted",
     )  # fmt: skip
 
     def __init__(
@@ -90,7 +91,8 @@ class PlannedSlot:
         if len(self.tasks) > 1:
             self.tasks.sort(key=lambda t: (t.created_at, t.id))
         self._former = former
-        self._is_open = not node_id or planning.fitness.is_open(planning.nodes.get(node_id))
+        self._fitness = planning.fitness_for(self.key)
+        self._is_open = not node_id or self._fitness.is_open(planning.nodes.get(node_id))
         self.wanted: list[Task] = []
         #: Tasks that may still run on a node that is down. They are stopped only once the replacement is placed.
         self._unreachable: list[Task] = []
@@ -105,6 +107,16 @@ class PlannedSlot:
         #: Whether an update's new task ended and is not restarted, so that the old task keeps running.
         self.gave_up = False
         self._examine()
+
+    @property
+    def key(self) -> int | str:
+        """The slot's number, or for a global service its node's ID."""
+        return self.number or self.node_id
+
+    @property
+    def is_canary(self) -> bool:
+        """Whether the slot runs a version that is not promoted yet."""
+        return is_canary(self._planning.service, self.key)
 
     @property
     def order(self) -> tuple[int, str]:
@@ -264,7 +276,7 @@ class PlannedSlot:
             self.actions.append(act.ChangeTask(successor, self._planning.goal))
             return True
         for task in replaced:
-            self.stop(task, act.UPDATE, changes_of(task, self._planning.service))
+            self.stop(task, act.UPDATE, changes_of(task, self._planning.service_for(self.key)))
         return True
 
     def _update_waiting_text(self, task: Task) -> None:
@@ -402,11 +414,11 @@ class PlannedSlot:
                     ended.append(task)
             elif self.done:
                 self.stop(task, act.COMPLETED)
-            elif planning.fitness.leaves_late(task):
+            elif self._fitness.leaves_late(task):
                 self.leaving.append(task)
             elif task.node_id in planning.emptying and drain.stops_last(planning.service, task):
                 planning.wake_at(planning.now_s + drain.POLL_S)
-            elif reason := planning.fitness.lost_because(task):
+            elif reason := self._fitness.lost_because(task):
                 loss = _NodeLoss(reason, f"task {task.id} on {planning.node_name(task)}")
                 self._evict(task, reason)
         return ended, loss
@@ -418,7 +430,7 @@ class PlannedSlot:
         The stop is put off for an up-to-date task that may still run on a node that is down, and perhaps fits
         nowhere else.
         """
-        if self._planning.fitness.keeps_until_replaced(task) and self._planning.is_clean(task):
+        if self._fitness.keeps_until_replaced(task) and self._planning.is_clean(task):
             self.wanted.remove(task)
             self._unreachable.append(task)
         else:
@@ -454,7 +466,7 @@ class PlannedSlot:
 
         Most replicas have only such a task, so this is checked first.
         """
-        return task.is_wanted and task.status.state is TaskState.RUNNING and self._planning.fitness.keeps(task)
+        return task.is_wanted and task.status.state is TaskState.RUNNING and self._fitness.keeps(task)
 
     def _examine_siblings(self, ended: list[Task], refusal: str) -> None:
         """Chooses which task of the slot to keep when an update or a drain has started a new task beside the old

@@ -16,6 +16,7 @@ complete.
 - The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``
   decides what follows a failure.
 - The update is complete when no slot is outdated, and the last new task has run for the ``monitor`` period.
+- An update with canaries then awaits promotion instead (``canaries.py``). A canary is watched until that happens.
 
 Everything about an update is in the store: its status is on the service, and each task has the version of the spec
 that it was created for. So a new leader resumes where the old leader stopped, whatever its clock says.
@@ -32,6 +33,7 @@ from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
+from pyswarm.manager.tasks.orchestrator.canaries import is_canary, renews_stable_task
 from pyswarm.manager.tasks.orchestrator.details import (
     changes_of,
     ended_as_meant,
@@ -94,9 +96,13 @@ def _belongs_to_update(planning: PlanContext, task: Task) -> bool:
 
 
 def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bool:
-    """Returns whether a task of the update ended by itself before it had run for the monitor period."""
+    """Returns whether a task of the update ended by itself before it had run for the monitor period, or as a
+    canary.
+    """
     if not _failed(planning, task):
         return False
+    if is_canary(planning.service, task.slot_key):
+        return True
     since, ended = task.status.running_since, task.status.ended_at
     if since is None or ended is None:
         return True  # it never ran
@@ -125,8 +131,12 @@ def plan_update(
     """
     service = planning.service
     dirty = [slot for slot in slots if slot.is_dirty()]
-    if planning.paused or (not dirty and not rollback.is_active(service)):
+    # The canaries of a service that was stopped, or had no replicas, await promotion again once they run.
+    has_canaries = service.canaries is not None and bool(slots or closed)
+    if planning.paused or not (dirty or has_canaries or rollback.is_active(service)):
         return None
+    if service.awaits_promotion and has_canaries:
+        return act.SetUpdateStatus(rollback.started(timestamp(planning.now_s))) if dirty else None
     if not (slots or closed or rollback.is_going_back(service)):
         # An update without any task to replace ends without a status: it is not complete, as none of its tasks
         # ran.
@@ -151,16 +161,28 @@ def plan_update(
             for slot in slots
             if _has_tolerated_failure(planning, slot, config) and not _is_updated(planning, slot)
         )
+        if service.canaries is not None:
+            has_started = all(_has_started(planning, slot, config) for slot in awaited if slot.is_canary)
+            return act.SetUpdateStatus(rollback.awaiting_promotion(service, failing)) if has_started else None
         unplaced = sum(1 for slot in slots if slot.lacks_node)
         return act.SetUpdateStatus(rollback.completed(service, timestamp(planning.now_s), failing, unplaced))
     return None
 
 
+def _has_started(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
+    """Returns whether a canary is healthy, or has failed in a way that the update tolerates. Its task may come
+    from a scale-up or a start of the service, for which the update does not wait otherwise.
+    """
+    return _is_updated(planning, slot) or slot.settled or _has_tolerated_failure(planning, slot, config)
+
+
 def _awaited_slots(planning: PlanContext, slots: Sequence[PlannedSlot]) -> Sequence[PlannedSlot]:
     """Returns the slots that are not stranded, or all slots if the service has no others. A release must not count
-    as complete before it has run anywhere.
+    as complete before it has run anywhere, so stranded canaries are awaited too if there is no other canary.
     """
     others = [slot for slot in slots if not slot.is_stranded]
+    if not any(slot.is_canary for slot in others):
+        others += [slot for slot in slots if slot.is_canary]
     return others if others or planning.omitted.total else slots
 
 
@@ -249,7 +271,7 @@ def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> 
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
     kept = running[:1]
     former = (running or slot.wanted or slot.tasks)[-1]
-    detail = changes_of(former, planning.service)
+    detail = changes_of(former, planning.service_for(slot.key))
     for task in list(slot.wanted):
         if task not in kept:
             slot.stop(task, act.UPDATE, detail)
@@ -477,6 +499,6 @@ def _made_by_update(planning: PlanContext, task: Task) -> bool:
     return (
         task.reason not in _NOT_AN_UPDATE
         and task.cause is not DecisionCause.NODE_FITS
-        and task.spec_version == planning.service.spec_version
+        and (task.spec_version == planning.service.spec_version or renews_stable_task(planning.service, task))
         and planning.is_clean(task)
     )

@@ -30,6 +30,8 @@ def is_on_trial(
     before, present = service.previous_spec, service.spec
     if before is None or present.mode.is_job:
         return False
+    if service.canaries is not None:
+        return True
     if service.update_status is not None:
         return service.update_status.state in (UPDATING, PAUSED)
     is_same = (before.task_template, before.endpoint_spec) == (present.task_template, present.endpoint_spec)

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
 from pyswarm.common.causes import DecisionCause
-from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.command_lines import in_quotes, quoted_command
+from pyswarm.common.services.canaries import promote_command
 from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.consensus.state.taskhistory import held_for
@@ -79,6 +80,8 @@ def why_service(service: Service, nodes: Iterable[Node]) -> str:
     update = service.update_status
     if update is not None and update.state in _HALTED:
         causes.append(f"{_HALTED[update.state]}: {update.message}")
+    elif service.awaits_promotion:
+        causes.append(f"its canaries await promotion: {in_quotes(promote_command(service.spec.name))} goes on")
     elif waiting := waited_for(service):
         causes.append(f"its update is {waiting}")
     if service.spec.mode.is_global and (closed := why_no_node(service, list(nodes))):

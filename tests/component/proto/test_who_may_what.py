@@ -308,7 +308,7 @@ FOR_OPERATORS = (
     "GET /pyswarm/volumes/{name}/failover",
     "POST /pyswarm/volumes/{name}/failover",
     *("POST /services/create", "POST /services/{ref}/update", "DELETE /services/{ref}"),
-    *(f"POST /pyswarm/services/{{ref}}/{verb}" for verb in ("stop", "start", "signal", "pull")),
+    *(f"POST /pyswarm/services/{{ref}}/{verb}" for verb in ("stop", "start", "promote", "signal", "pull")),
     *("POST /networks/create", "DELETE /networks/{ref}", "POST /pyswarm/networks/{ref}/update"),
     *("POST /secrets/create", "POST /secrets/{ref}/update", "DELETE /secrets/{ref}"),
     *("POST /configs/create", "POST /configs/{ref}/update", "DELETE /configs/{ref}"),

@@ -82,6 +82,7 @@ _SUBSTITUTES = {
 _PREVIEWS = {
     "build pull up": _DIFF,
     "cp down exec kill restart rm run start stop wait": "'compose ps --all' shows the tasks that may be affected",
+    "promote": "'pyswarm service ls' shows the services whose canaries await promotion",
     "backup": "'pyswarm volume ls' shows the data and its last backups",
     "update": "'compose drill --pull' shows the images that would change, and rehearses the update",
     "restore": "without --force, the command shows its plan and asks",

@@ -13,6 +13,7 @@ const MAX_BAR_SLOTS = 60;
 const STATES = {
   updating: ["busy", "updating"],
   paused: ["error", "update paused"],
+  awaits_promotion: ["busy", "awaits promotion"],
   completed: ["ok", "update completed"],
   rollback_started: ["warning", "rolling back"],
   rollback_paused: ["error", "rollback paused"],
@@ -32,8 +33,11 @@ export const useUpdate = (service) =>
 const slotName = ({ Old, New }) => (New ?? Old).Name;
 export const inOrder = (slots) => slots.toSorted((a, b) => compare(slotName(a), slotName(b)));
 
+/** Docker's API calls an update paused while its canaries await promotion. */
+const stateOf = (status) => (status.Pyswarm?.Cause === "awaits-promotion" ? "awaits_promotion" : status.State);
+
 export function UpdateBadge({ status }) {
-  const [tone, text] = STATES[status.State] ?? ["neutral", status.State];
+  const [tone, text] = STATES[stateOf(status)] ?? ["neutral", status.State];
   return html`<${Badge} tone=${tone}>${text}<//>`;
 }
 
@@ -42,7 +46,7 @@ export function UpdateBadge({ status }) {
  * task with its error if the update was paused or rolled back.
  */
 function reasonOf({ Status: { State, Message = "", Pyswarm: { Cause, TaskID, Kept, DescribedTaskID, Failing } }, Slots }) {
-  const failed = /^rollback|paused/.test(State) ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
+  const failed = /^rollback|paused/.test(State) && Cause !== "awaits-promotion" ? Slots.flatMap(({ Old, New }) => [New, Old]).filter((task) => task?.Error) : [];
   const task = failed.find(({ ID }) => [TaskID, DescribedTaskID].includes(ID)) ?? failed[0];
   const isPlain = !(Cause || Kept || Failing) || (task && Cause === "task-failed");
   const message = isPlain ? Kept && `The service stays with ${Kept}.` : `${capitalized(Message)}.`;
@@ -78,7 +82,7 @@ export function UpdateSummary({ service, update, isLinked }) {
   return html`
     <${Card} title=${html`Rolling update <${UpdateBadge} status=${Status} />`} actions=${link}>
       <div class="update">
-        ${reason && html`<p class="notice ${STATES[Status.State]?.[0]}">${reason}</p>`}
+        ${reason && html`<p class="notice ${STATES[stateOf(Status)]?.[0]}">${reason}</p>`}
         <${Bar} slots=${Slots} />
         <${Facts} items=${[
           ["Change", shortDigests(Change).replace(" -> ", " → ").replace(/^ForceUpdate$/, "Restart")],

@@ -1,6 +1,7 @@
 // The first screen: what is broken, since when, why, and what to do.
 
 import { Icon } from "../components/icon.js";
+import { Canaries } from "../components/canaries.js";
 import { NewerImages } from "../components/newer_images.js";
 import { NotifyTargets } from "../components/notify_targets.js";
 import { RunningOperations } from "../components/operations.js";
@@ -53,7 +54,7 @@ export function Status() {
   if (!data && error) return html`<${Page} title="Status" />`;
   return html`
     <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
-      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, HostLoss }) => html`
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, Canaries: canaries, HostLoss }) => html`
         <div class="tiles">
           <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
           <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
@@ -62,6 +63,7 @@ export function Status() {
         </div>
         <${ConditionList} conditions=${Conditions} />
         <${RunningOperations} rows=${Operations} />
+        <${Canaries} rows=${canaries} />
         <${Problems} problems=${problems} />
         ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}

@@ -1,6 +1,7 @@
 """Makes a service's new tasks wait for the new tasks of a dependency that is being changed too. Pure.
 
-- A service is *changing* from when it gets a new spec until its update or rollback has completed.
+- A service is *changing* from when it gets a new spec until its update or rollback has completed, or its
+  canaries await promotion. That wait has no deadline, and must not hold up starts and rotated secrets.
 - A changing dependency meets its condition once it has no outdated task, and its new tasks meet the condition.
 - Updates, first starts and jobs wait for that. The runs of a scheduled job do not, nor does the replacement of a
   task that has failed or was lost.
@@ -64,7 +65,7 @@ def _changing_dependencies(view: View, service: Service, now: datetime) -> Itera
 
 
 def _is_changing(view: View, service: Service) -> bool:
-    if service.spec.mode.is_job or service.stopped is not None:
+    if service.spec.mode.is_job or service.stopped is not None or service.awaits_promotion:
         return False
     if service.update_status is not None:
         return rollback.is_unfinished(service)

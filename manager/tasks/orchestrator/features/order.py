@@ -10,7 +10,8 @@ again, and then the next planners get their turn.
 5. ``stopped.py`` stops the tasks of a stopped service.
 6. ``dependencies.py`` opens the gate of a service whose dependencies are met.
 7. ``domain_port.py`` gives the running tasks the port to which the HTTPS proxy sends requests.
-8. The planner for the service's mode plans its slots (``../plan.py``).
+8. ``canary_slots.py`` chooses the slots that get a version which is not promoted yet.
+9. The planner for the service's mode plans its slots (``../plan.py``).
 
 The first four read other services from the store, in ``plan_from_other_services``. The others need only the
 service's own tasks, so ``plan_service`` may run in a thread.
@@ -22,12 +23,13 @@ from functools import partial
 
 from pyswarm.common.causes import Caused, UpdateCause, UpdateFacts
 from pyswarm.common.services.sidecars import same_stack
-from pyswarm.common.types import Node, Service, Task
+from pyswarm.common.types import Node, Service, Task, timestamp
 from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.features import changed_dependencies, dependencies
+from pyswarm.manager.tasks.orchestrator.features.canary_slots import has_stranded_canary, plan_canary_slots
 from pyswarm.manager.tasks.orchestrator.features.domain_port import plan_domain_port
 from pyswarm.manager.tasks.orchestrator.features.exchanged_addresses import address_release_steps
 from pyswarm.manager.tasks.orchestrator.features.recovery_order import renewal_steps, waits_for_recovery
@@ -117,6 +119,10 @@ def plan_service(
     if is_gated(service) and not waits_for:
         return Plan((Step(service, (act.MeetDependencies(),)),))
     if steps := plan_domain_port(service, tasks, nodes):
+        return Plan(steps)
+    if omitted.total and has_stranded_canary(service, tasks):
+        return Plan(())  # only a plan for all slots can choose another canary
+    if not omitted.total and (steps := plan_canary_slots(service, tasks, nodes, timestamp(now_s))):
         return Plan(steps)
     planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, emptying, omitted)
     if waits_after_recovery(service):

@@ -19,15 +19,15 @@ def plan_stopped(service: Service, stop: ServiceStop, tasks: Sequence[Task]) -> 
     """Returns the plan that shuts down all tasks of a stopped service, and drops the status of an unfinished
     update.
 
-    The update is not needed, because every task has the current spec when the service starts again. The completed
-    tasks of a job are left alone.
+    The update is not needed, because every task has the current spec when the service starts again. Only
+    canaries outlast the stop. The completed tasks of a job are left alone.
     """
     actions: list[act.Action] = [
         act.ChangeTask(task, TaskState.SHUTDOWN, act.SERVICE_STOPPED, grace_ns=stop.grace_ns)
         for task in tasks
         if task.is_wanted and not (service.spec.mode.is_job and task.status.state is TaskState.COMPLETE)
     ]
-    if is_unfinished(service):
+    if service.update_status is not None and is_unfinished(service):
         actions.append(act.SetUpdateStatus(None))
     return Plan(tuple(Step(service, (action,)) for action in actions))
 

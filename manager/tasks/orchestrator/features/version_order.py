@@ -117,7 +117,7 @@ def _is_pending(view: View, shared: _SharedVersion) -> bool:
     if file not in newer_versions(dependency):
         return False
     if dependency.update_status is not None:
-        return dependency.update_status.state in (UPDATING, PAUSED)
+        return dependency.update_status.state in (UPDATING, PAUSED) and not dependency.awaits_promotion
     # An update has no status until it was planned once.
     running = {followed(task.spec).get(file) for task in view.tasks.by_service(dependency.id) if task.is_wanted}
     return bool(running) and own not in running

@@ -22,6 +22,8 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
     PluginDescription,
+    Service,
+    ServiceSpec,
 )
 from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats, record_format
 from pyswarm.manager.consensus.raft import Member
@@ -101,6 +103,12 @@ async def test_the_leader_waits_for_a_manager_that_is_just_connecting() -> None:
     swarm.reads["h3"] = NEW
     await swarm.clock.advance(0.5)
     await adding
+
+
+async def test_canaries_are_refused_while_a_manager_would_ignore_them() -> None:
+    spec = ServiceSpec(name="web", labels={"pyswarm.update.canary": "1"})
+    with pytest.raises(FailedPrecondition, match=r"upgrade h2$"):
+        await add(Swarm(h2=OLD).store, Service(id="s1", spec=spec))
 
 
 async def test_the_previous_format_is_stored_while_a_manager_is_away() -> None:

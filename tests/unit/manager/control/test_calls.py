@@ -28,6 +28,7 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     projects |= {"CreateDeployment", "UpdateDeployment", "RollbackProject"}
     domains = {"RenewDomain", "ReleaseDomain"}
     others = backups | volumes | projects | domains | {"StopService", "StartService", "PullService", "CheckImages"}
+    others |= {"PromoteService"}
     assert free - others == {verb + kind for kind in kinds for verb in verbs}
 
 

@@ -1,0 +1,105 @@
+"""The commands that begin, show and end the wait of canaries, with the real client, gateway and manager."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.compose_swarm import ComposeSwarm, compose_swarm
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
+    monkeypatch.setattr("pyswarm.cli.deploy.waiting.watch._last_log_lines", lambda *_: ())
+    async with compose_swarm(tmp_path, monkeypatch) as made:
+        await up(made, "web:1")
+        yield made
+        made.store.validate()
+
+
+async def up(swarm: ComposeSwarm, image: str, code: int = 0) -> str:
+    quick = {"monitor": "10ms"}
+    deploy = {"replicas": 3, "update_config": quick, "rollback_config": quick, "restart_policy": {"delay": "10ms"}}
+    web: dict[str, Any] = {"image": image, "pull_policy": "never", "labels": {"pyswarm.update.canary": 1}}
+    swarm.write({"web": {**web, "deploy": deploy}})
+    return await swarm.compose("up", code=code)
+
+
+def images(swarm: ComposeSwarm) -> list[str]:
+    return sorted(task.spec.container_spec.image for task in swarm.agents.containers.values())
+
+
+async def test_a_project_waits_at_its_canaries_until_it_is_promoted(swarm: ComposeSwarm) -> None:
+    said = await up(swarm, "web:2")
+    assert images(swarm) == ["web:1", "web:1", "web:2"]
+    assert "pyswarm compose -p app promote\n" in said
+    assert "pyswarm compose -p app rollback\n" in said
+    assert "app_web: 1 canary awaits promotion" in await up(swarm, "web:2")
+    await swarm.compose("restart")
+    assert "3/3 (1 canary awaits promotion)" in await swarm.pyswarm("service", "ls")
+    assert "promoted app_web" in await swarm.compose("promote")
+    assert images(swarm) == ["web:2"] * 3
+    assert "no canaries to promote in project app" in await swarm.compose("promote", code=1)
+
+
+async def test_a_projects_rollback_skips_unpromoted_deployments_and_never_waits(swarm: ComposeSwarm) -> None:
+    await up(swarm, "web:2")
+    await up(swarm, "web:3")
+    assert "back at deployment 1" in await swarm.compose("rollback")
+    assert images(swarm) == ["web:1"] * 3
+    await up(swarm, "web:4")
+    await swarm.compose("promote")
+    await swarm.compose("rollback", "1")
+    assert images(swarm) == ["web:1"] * 3
+
+
+async def test_a_failed_canary_fails_the_deployment_and_is_not_promoted(swarm: ComposeSwarm) -> None:
+    assert "its update is paused" in await up(swarm, "crash", code=1)
+    assert "nothing was promoted" in await swarm.compose("promote", code=1)
+    assert "pyswarm service rollback app_web" in await swarm.pyswarm("service", "promote", "app_web", code=1)
+
+
+async def test_the_commands_of_a_service_show_the_wait(swarm: ComposeSwarm) -> None:
+    options = ("--update-canary=2", "--image=web:2", "--no-resolve-image")
+    said = await swarm.pyswarm("service", "update", *options, "app_web")
+    assert "pyswarm service promote app_web\n" in said
+    assert "pyswarm service rollback app_web\n" in said
+    await swarm.pyswarm("service", "scale", "app_web=4")
+    assert images(swarm) == ["web:1", "web:1", "web:2", "web:2"]
+    assert (await swarm.pyswarm("service", "ps", "app_web")).count("(canary, awaits promotion)") == 2
+    (shown,) = json.loads(await swarm.pyswarm("service", "inspect", "app_web"))
+    assert shown["UpdateStatus"]["State"] == "paused"
+    await swarm.pyswarm("service", "promote", "app_web")
+    assert images(swarm) == ["web:2"] * 4
+
+
+async def test_only_an_operator_of_the_stack_promotes_and_the_trail_says_who(swarm: ComposeSwarm) -> None:
+    await up(swarm, "web:2")
+
+    async def promote_as(name: str, role: str, stack: str) -> int:
+        client = swarm.api.client(await swarm.api.new_user(name, role, "--stack", stack))
+        with client:
+            reply = await asyncio.to_thread(client.post, f"{client.base_url}/pyswarm/services/app_web/promote")
+        return int(reply.status_code)
+
+    assert await promote_as("vera", "viewer", "app") == 403
+    assert await promote_as("bob", "operator", "blog") == 404
+    assert swarm.service("web").awaits_promotion
+    assert await promote_as("ann", "operator", "app") == 204
+    assert swarm.service("web").canaries is None
+    trail = await swarm.pyswarm("events", "--audit", "--since=1h", "--until=0s")
+    assert [line for line in trail.splitlines() if "service promote" in line and "ann" in line]
+
+
+async def test_a_stack_file_asks_for_canaries_by_the_label(swarm: ComposeSwarm) -> None:
+    deploy = {"replicas": 2, "update_config": {"monitor": "10ms"}, "labels": {"pyswarm.update.canary": "1"}}
+    for image in ("api:1", "api:2"):
+        swarm.write({"api": {"image": image, "deploy": deploy}})
+        options = ("--detach=false", "--resolve-image=never", "--compose-file=compose.yaml")
+        said = await swarm.pyswarm("stack", "deploy", *options, "shop")
+    assert "pyswarm service promote shop_api\n" in said
+    assert images(swarm)[:2] == ["api:1", "api:2"]
