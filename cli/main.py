@@ -194,9 +194,11 @@ _STACK = {
     "deploy": LazyCommand(
         "commands.stack.deploy", "deploy", "Deploy a new stack or update an existing stack", "up"
     ),
+    "history": LazyCommand("commands.compose.stack_twins", "history", "List the stack's last deployments"),
     "ls": LazyCommand("commands.stack.commands", "ls", "List stacks", "list"),
     "ps": LazyCommand("commands.stack.commands", "ps", "List the tasks in the stack"),
     "rm": LazyCommand("commands.stack.rm", "rm", "Remove one or more stacks", "remove down"),
+    "rollback": LazyCommand("commands.compose.stack_twins", "rollback", "Return to an earlier deployment"),
     "services": LazyCommand("commands.stack.commands", "services", "List the services in the stack"),
 }
 _USER = {

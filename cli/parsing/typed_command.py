@@ -13,6 +13,8 @@ from pyswarm.common.command_lines import Option, command_line, option
 #: The options that answer a question of ``compose up``. They are left out because a suggestion adds one of them
 #: itself.
 _LEFT_OUT = ("keep_data", "start_empty")
+#: The key in the context's ``meta`` under which a command of ``pyswarm stack`` notes the name of its stack.
+STACK_KEY = "pyswarm.stack"
 
 
 def typed_command() -> str:
@@ -37,6 +39,26 @@ def typed_up() -> str:
     and ``compose``, and none for ``up``.
     """
     return command_line(typed_compose(), "up")
+
+
+def typed_stack() -> str:
+    """Returns the name of the stack for which a command of ``pyswarm stack`` runs, or "" for any other command."""
+    context = click.get_current_context(silent=True)
+    return "" if context is None else str(context.meta.get(STACK_KEY, ""))
+
+
+def project_noun() -> str:
+    """Returns what the running command calls its group of services: ``stack`` or ``project``."""
+    return "stack" if typed_stack() else "project"
+
+
+def project_command(project: str, verb: str, *arguments: str | Option) -> str:
+    """Returns a command line that both ``pyswarm stack`` and ``pyswarm compose`` have, such as that of
+    ``rollback``, for the one of them that is running.
+    """
+    if typed_stack():
+        return command_line("pyswarm stack", verb, project, *arguments)
+    return command_line("pyswarm compose", option("-p", project), verb, *arguments)
 
 
 def typed_path(path: str) -> str:

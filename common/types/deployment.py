@@ -1,12 +1,13 @@
-"""The history of a Compose project's deployments, the plan for a rollback, and the lock that keeps two deployments
-from running at once.
+"""The history of a project's deployments, the plan for a rollback, and the lock that keeps two deployments from
+running at once. A stack has all of these too, and counts as a project here.
 """
 
 import enum
-from datetime import datetime
+from datetime import datetime, timedelta
+from typing import Annotated
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.files import ConfigSpec, SecretSpec
 from pyswarm.common.types.network import NetworkSpec
 from pyswarm.common.types.service import ServiceSpec
@@ -16,6 +17,11 @@ from pyswarm.common.types.service import ServiceSpec
 LOCK_TIMEOUT_S = LONGEST_ELECTION_S + 13.0
 #: The length of a key in ``Deployment.shown_notices``.
 NOTICE_KEY_CHARS = 10
+
+
+def job_effect(name: str) -> str:
+    """Returns the line for ``DeploymentNote.data_changes`` about a job that a deployment runs."""
+    return f"what the job {name} has done stays"
 
 
 class DeploymentState(enum.Enum):
@@ -70,7 +76,7 @@ class DeploymentNote(Object, frozen=True):
 
 
 class Deployment(Object, frozen=True):
-    """The stored record of one ``compose up`` or ``compose rollback`` that has changed a project."""
+    """The stored record of one deployment or rollback that has changed a project."""
 
     id: str
     version: Version = Version()
@@ -89,6 +95,9 @@ class Deployment(Object, frozen=True):
     backups: tuple[str, ...] = ()
     #: The keys of the notices that ``compose up`` has printed for the project so far, the oldest first.
     shown_notices: tuple[str, ...] = ()
+    #: Whether the leader has recorded the deployment from its store, as its client has announced none. Such a
+    #: client takes no lock, and makes no backup first.
+    is_observed: Annotated[bool, Since(10)] = False
 
 
 class DeploymentFile(Object, frozen=True):
@@ -123,6 +132,12 @@ class ProjectLock(Object, frozen=True):
     holder: str = ""
     expires_at: datetime = EPOCH
 
+    def is_valid(self, now: datetime) -> bool:
+        """Returns whether the lock has not expired. A lock that expires too far in the future is invalid too, as
+        it comes from a clock that was ahead.
+        """
+        return now < self.expires_at <= now + timedelta(seconds=2 * LOCK_TIMEOUT_S)
+
 
 class DeploymentInfo(Object, frozen=True):
     """One ``compose up`` or rollback as a Compose project's history lists it for clients, with its number, user
@@ -144,6 +159,8 @@ class DeploymentInfo(Object, frozen=True):
     backed_up_at: datetime | None = None
     #: The names of the deployment's built images that are gone.
     missing_images: tuple[str, ...] = ()
+    #: As in ``Deployment``.
+    is_observed: bool = False
 
 
 class FileStep(Object, frozen=True):

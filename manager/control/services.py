@@ -1,6 +1,7 @@
 """Creates, changes and removes services, on the leader. The orchestrator then changes their tasks."""
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple, TypeVar
@@ -26,6 +27,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.external_files import with_external_files
+from pyswarm.manager.access.users.visibility import callers_name
 from pyswarm.manager.access.users.volumes import require_no_adoption
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
@@ -70,6 +72,7 @@ from pyswarm.manager.resources.volume_records.paths import with_paths
 from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
+from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
@@ -112,6 +115,7 @@ class ServiceControl(ControlHandlers):
         self._copies = copies
         self._volume_warnings = VolumeWarnings(shared.store, shared.queries)
         self._changes = ServiceChanges(shared.store, shared.clock)
+        self._observer = DeploymentObserver(shared.store, shared.clock)
 
     @handles(calls.CREATE_SERVICE)
     async def create(self, request: pb.CreateRequest, context: HandlerContext) -> pb.ObjectReply:
@@ -122,7 +126,8 @@ class ServiceControl(ControlHandlers):
         await self._find_platforms(spec, None, request.registry_auth)
         existing = await find_existing(self._store.view, self._queries, spec, None)
         warnings = [*warnings, *await self._empty_starts(spec, None)]
-        stored = await self._changes.create(spec, request.registry_auth, existing=existing)
+        async with self._observed(None, spec):
+            stored = await self._changes.create(spec, request.registry_auth, existing=existing)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
 
     @handles(calls.UPDATE_SERVICE)
@@ -133,7 +138,9 @@ class ServiceControl(ControlHandlers):
         ref, version = request.ref, request.version
         auth, auth_from = request.registry_auth, request.registry_auth_from
         if request.rollback:
-            stored = await self._changes.rollback(ref, version, auth, auth_from)
+            present = callers_view(self._store.view).services.find(ref)
+            async with self._observed(present, present.previous_spec or present.spec):
+                stored = await self._changes.rollback(ref, version, auth, auth_from)
             return _reply(stored, self._volume_warnings.of_rollback(stored.service))
         if request.restart:
             return _reply(await self._changes.restart(ref, version))
@@ -150,8 +157,13 @@ class ServiceControl(ControlHandlers):
         await self._find_platforms(spec, present, auth, auth_from)
         existing = await find_existing(self._store.view, self._queries, spec, present)
         warnings = [*warnings, *await self._empty_starts(spec, present)]
-        stored = await self._changes.update(ref, version, spec, auth, auth_from, existing=existing)
+        async with self._observed(present, spec):
+            stored = await self._changes.update(ref, version, spec, auth, auth_from, existing=existing)
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
+
+    def _observed(self, present: Service | None, wanted: ServiceSpec) -> AbstractAsyncContextManager[None]:
+        """Returns the context manager that notes the caller's change of a service in the history of its stack."""
+        return self._observer.watching(callers_name(self._store.view), present.spec if present else None, wanted)
 
     async def _find_platforms(
         self, spec: ServiceSpec, present: Service | None, registry_auth: str, auth_from: str = ""
@@ -175,7 +187,9 @@ class ServiceControl(ControlHandlers):
     @handles(calls.REMOVE_SERVICE)
     async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Removes a service, and returns warnings."""
-        return pb.WarningsReply(warnings=await self._changes.remove(request.ref))
+        present = callers_view(self._store.view).services.find(request.ref)
+        async with self._observed(present, present.spec):
+            return pb.WarningsReply(warnings=await self._changes.remove(request.ref))
 
 
 class ServiceChanges:

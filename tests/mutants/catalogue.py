@@ -35,6 +35,7 @@ import of_failover
 import of_firewall
 import of_first_claims
 import of_forwarder
+import of_histories
 import of_identity
 import of_image_updates
 import of_image_volumes
@@ -126,6 +127,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_image_updates.MUTANTS,
     *of_users.MUTANTS,
     *of_identity.MUTANTS,
+    *of_histories.MUTANTS,
     *of_isolated_networks.MUTANTS,
     *of_confined_stacks.MUTANTS,
     *of_revocation.MUTANTS,

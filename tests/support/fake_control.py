@@ -34,6 +34,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     User,
 )
+from pyswarm.common.types.project_data import ProjectData
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import BaseClient, Filters, Warn, ignore_warning
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -138,6 +139,12 @@ class FakeControl(FakeServices, FakeVolumes):
             case calls.CHECK_STACK:
                 services = [_decoded(spec, ServiceSpec) for spec in asked.services]
                 reply.kind, reply.name, reply.error = await self.check_stack(services)
+            case calls.LOCK_PROJECT | calls.UNLOCK_PROJECT | calls.CREATE_DEPLOYMENT | calls.UPDATE_DEPLOYMENT:
+                pass  # This manager keeps no history.
+            case calls.COMPARE_STACK:
+                pass  # It finds no new contents or builds.
+            case calls.BACKUP_PROJECT:
+                result = ProjectData()
             case calls.CREATE_NETWORK:
                 result = await self.create_network(_decoded(asked.spec, NetworkSpec))
             case calls.CHECK_NETWORKS:

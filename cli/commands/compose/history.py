@@ -1,5 +1,5 @@
 """The commands ``pyswarm compose history`` and ``rollback``, which list a project's past deployments and return to
-one of them.
+one of them. ``pyswarm stack`` has the same commands.
 """
 
 from datetime import UTC, datetime
@@ -12,11 +12,12 @@ from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.history.record import Recorder, deployments
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
+from pyswarm.cli.parsing.typed_command import project_command, project_noun, typed_stack
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.output import Row, emit, emit_lines, list_rows, note, truncated_id, warn
 from pyswarm.cli.shared.units import ago
-from pyswarm.common.command_lines import command_line, option, quoted_command
+from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
 from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
@@ -38,7 +39,8 @@ _MAX_CHANGES = 4
 def history(client: Client, form: str | None, no_trunc: bool) -> None:
     """List the project's last five deployments, and the last healthy one.
 
-    A deployment's backup is the one that was taken on leaving it.
+    A deployment's backup is the one that was taken on leaving it. The changes of other clients, such as 'docker
+    stack deploy' and 'service update', are listed too, but no backup is made before them.
     """
     project, now = project_name(), datetime.now(UTC)
     rows = [
@@ -46,12 +48,15 @@ def history(client: Client, form: str | None, no_trunc: bool) -> None:
     ]
     list_rows(rows, _COLUMNS, form, [name for name in _COLUMNS if name != "CreatedAt"])
     if not rows:
-        note(f"Project {project} has no history: it begins with the next 'compose up' that changes it.")
+        note(f"{project_noun().capitalize()} {project} has no history: it begins with the next deployment.")
 
 
 def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
     summary, missing = deployment["Note"], deployment["MissingImages"]
     backups = [truncated_id(backup_id, in_full) for backup_id in deployment["Backups"]]
+    changes = abridged(summary["Changes"], len(summary["Changes"]) if in_full else _MAX_CHANGES)
+    # A leader of the previous release observes no deployments.
+    remark = "no backup before" if deployment.get("IsObserved") else ""
     return {
         "Number": deployment["Number"],
         "Created": ago(deployment["CreatedAt"], now),
@@ -60,7 +65,7 @@ def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
         "Commit": summary["Commit"] if in_full else _short(summary["Commit"]),
         "Status": deployment["State"] + (f", image gone: {', '.join(missing)}" if missing else ""),
         "Backup": abridged(backups, len(backups) if in_full else 1),
-        "Changes": abridged(summary["Changes"], len(summary["Changes"]) if in_full else _MAX_CHANGES),
+        "Changes": "; ".join(filter(None, (changes, remark))),
     }
 
 
@@ -82,7 +87,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     It needs no files, build or registry. No job runs, and services that were added since are removed. After
     a rollback without --data, one with --data and no NUMBER takes the data back to that same deployment.
     """
-    project = project_name()
+    project, noun = project_name(), project_noun()
     if dry_run:
         _show(client, project, number or 0, with_data=data, waits=False)
         return
@@ -94,7 +99,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     from pyswarm.cli.deploy.project_data import restore
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
-    with project_lock(client, project, "compose rollback") as lock:
+    with project_lock(client, project, "stack rollback" if typed_stack() else "compose rollback") as lock:
         plan, restoring = _show(client, project, number or 0, with_data=data, waits=True)
         if any(step.is_created for step in plan.services):
             require_no_compose(client, project, "a rollback would start the project beside them")
@@ -107,9 +112,8 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         recorder.begin({"Commit": plan.commit, "Changes": [change], "RollbackTo": plan.number, "WithData": data})
         with recorder.applying():
             if restoring is not None:
-                compose = command_line("pyswarm compose", option("-p", project))
-                again = command_line(compose, "rollback", option("--data"), str(plan.number))
-                note(f"If this command is interrupted, the project may stay stopped until you run: {again}")
+                again = project_command(project, "rollback", option("--data"), str(plan.number))
+                note(f"If this command is interrupted, the {noun} may stay stopped until you run: {again}")
                 restore.run(client, restoring, stay_stopped=True)
             stop_databases(client, project, databases, replaced=databases)
             before = poll_snapshot(client, project)
@@ -117,7 +121,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         with recorder.waiting():
             wait_until_up(client, project, list(plan.running), before, is_changed=True)
             remove_added(client, lock, plan)
-    conclude(f"Project {project} is back at deployment {plan.number}")
+    conclude(f"{noun.capitalize()} {project} is back at deployment {plan.number}")
 
 
 def _show(
@@ -139,7 +143,7 @@ def _show(
         compose = command_line("pyswarm compose", option("-p", project))
         raise CliError(
             f"no backup was taken on leaving deployment {plan.number}, so nothing was rolled back: "
-            f"{quoted_command(compose, 'history')} shows which deployments have one, and "
+            f"{in_quotes(project_command(project, 'history'))} shows which deployments have one, and "
             f"{quoted_command(compose, 'restore', option('--at', 'TIME'))} restores the data of another time"
         )
     if with_data and not plan.replaced:

@@ -9,6 +9,7 @@ import click
 
 from pyswarm.cli.composefile.project.model import Project, ProjectOptions
 from pyswarm.cli.composefile.project.name import given_name
+from pyswarm.cli.parsing.typed_command import typed_stack
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.text import escaped
@@ -26,7 +27,11 @@ def current_project(services: Sequence[str] = ()) -> Project:
 
 
 def project_name() -> str:
-    """Returns the project's name. No file is needed if ``-p`` or ``COMPOSE_PROJECT_NAME`` gives the name."""
+    """Returns the project's name. No file is needed if ``-p`` or ``COMPOSE_PROJECT_NAME`` gives the name, or if
+    the command runs for a stack.
+    """
+    if stack := typed_stack():
+        return stack
     options = _options()
     if name := given_name(options.name, os.environ):
         return name

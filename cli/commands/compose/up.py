@@ -118,8 +118,7 @@ def up(
             news.mark_shown(translation.findings)  # The plan of the move has listed them.
         recorder = Recorder(client, lock)
         answer = DataChoice(_data_answer(keep_data=keep_data, start_empty=start_empty), typed_command())
-        skip_option = "--no-backup instead of --require-backup" if require_backup else "--no-backup"
-        backup = DeploymentBackup(client, project.name, is_required=require_backup, skip_option=skip_option)
+        backup = DeploymentBackup.for_options(client, project.name, require_backup=require_backup)
         afterwards.enter_context(backup.checked_afterwards())
         # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
         backs_up = not no_backup and choices.move_in is None

@@ -1,4 +1,4 @@
-"""Summarizes what a ``compose up`` or ``compose update`` changes, for the project's history."""
+"""Summarizes what a ``compose up``, ``compose update`` or ``stack deploy`` changes, for the project's history."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from pyswarm.cli.deploy.planning.data_changes import runs_job
 from pyswarm.cli.deploy.planning.plan import ProjectPlan, ServiceChange
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
-from pyswarm.cli.specs.mode import is_job, mode_of
-from pyswarm.cli.specs.schedule import has_schedule
 from pyswarm.common.text import abridged
+from pyswarm.common.types.deployment import job_effect
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
@@ -20,7 +20,7 @@ _MAX_KEYS = 3
 
 
 def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence[Rename]) -> dict[str, Any]:
-    """Returns the summary of a ``compose up`` for the project's history, as fields of a ``DeploymentNote``: the
+    """Returns the summary of a deployment for the project's history, as fields of a ``DeploymentNote``: the
     Git commit, the changes of the plan, their effects on data, and the old names of renamed services. The texts
     name what has changed, but contain no values.
     """
@@ -79,8 +79,8 @@ def _data_changes(plan: ProjectPlan) -> Iterator[str]:
 
 def _job_effects(specs: Iterable[ServiceSpec]) -> Iterator[str]:
     for spec in specs:
-        if is_job(mode_of(spec)) and not has_schedule(spec):
-            yield f"what the job {spec['Name']} has done stays"
+        if runs_job(spec):
+            yield job_effect(spec["Name"])
 
 
 def _commit(directory: Path) -> str:

@@ -2,14 +2,16 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import HeldProjectLock, machine_name, project_path, renew
+from pyswarm.cli.parsing.typed_command import project_command
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.messages import advise
 from pyswarm.cli.shared.output import warn
-from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.command_lines import option
 
 
 def deployments(client: Client, project: str) -> list[Any]:
@@ -77,7 +79,7 @@ class Recorder:
         with suppress(CliError):
             history = deployments(self._client, self._lock.project)
             if any(_rollback_hints(self._lock.project, history)):
-                return command_line("pyswarm compose", option("-p", self._lock.project), "rollback")
+                return project_command(self._lock.project, "rollback")
         return ""
 
     def _finish(self, state: str) -> None:
@@ -112,15 +114,14 @@ def _rollback_hints(project: str, history: list[Any]) -> Iterator[str]:
     if not history or history[-1]["State"] == "healthy":
         return
     present = history[-1]["Note"]
-    rollback = command_line("pyswarm compose", option("-p", project), "rollback")
-    rollback_with_data = command_line(rollback, option("--data"))
+    rollback, data = partial(project_command, project, "rollback"), option("--data")
     for target in (deployment for deployment in history if deployment["IsRollbackTarget"]):
         number = str(target["Number"])
         if present["RollbackTo"] == target["Number"]:
-            yield f"To try again: {command_line(rollback_with_data if present['WithData'] else rollback, number)}"
+            yield f"To try again: {rollback(data, number) if present['WithData'] else rollback(number)}"
             if target["Backups"] and not present["WithData"]:
-                yield f"To also undo all writes since then: {command_line(rollback_with_data, number)}"
+                yield f"To also undo all writes since then: {rollback(data, number)}"
             return
-        yield f"To return to deployment {number}: {rollback}"
+        yield f"To return to deployment {number}: {rollback()}"
         if target["Backups"]:
-            yield f"To also undo all writes since then: {rollback_with_data}"
+            yield f"To also undo all writes since then: {rollback(data)}"

@@ -39,7 +39,7 @@ class ChangedService(NamedTuple):
 def may_change_data(services: Iterable[ChangedService], volumes: Sequence[Volume]) -> bool:
     """Returns whether a deployment of these services may change data. ``volumes`` are all volumes of the swarm."""
     return any(
-        _runs_job(service.spec) or (service.has_new_image and _has_database_data(service, volumes))
+        runs_job(service.spec) or (service.has_new_image and _has_database_data(service, volumes))
         for service in services
     )
 
@@ -49,7 +49,8 @@ def blocking_parts(left_out: Iterable[Any]) -> list[Any]:
     return [part for part in left_out if not part.get("IsTooLarge")]
 
 
-def _runs_job(spec: ServiceSpec) -> bool:
+def runs_job(spec: ServiceSpec) -> bool:
+    """Returns whether creating or updating a service with this spec runs a job at once."""
     return is_job(mode_of(spec)) and not has_schedule(spec)
 
 

@@ -498,16 +498,10 @@ class Planner:
         """
         request, service = self._requests[name], before.services.get(name)
         request = request._replace(spec=with_moves(request.spec, self.moves[name]))
-        if service is None:
-            return ServiceChange("create", request, [], [])
-        found = differences(service["Spec"], request.spec, network_names)
-        is_new = name in contents.rebuilt or image_of(request.spec) != image_of(service["Spec"])
-        if mode_of(service["Spec"]) != mode_of(request.spec):
-            return ServiceChange("replace", request, found, [], is_new)
-        outdated = list(contents.outdated_in(service["Spec"]))
-        reasons = [f"new content of {kind} {file}" for kind, file in outdated]
-        if name in contents.rebuilt:
-            reasons.append(f"new build of {image_of(request.spec)}")
+        change = service_change(request, service, network_names, contents)
+        if service is None or change.action != "update":
+            return change
+        reasons = list(change.reasons)
         # Any update makes a job run again. It gets the credentials with its next change.
         if self._choices.with_registry_auth and not is_complete_job(service, before):
             reasons.append("registry credentials")
@@ -519,9 +513,7 @@ class Planner:
             template = request.spec["TaskTemplate"]
             forced: TaskSpec = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
-        if not found and not reasons:
-            return None
-        return ServiceChange("update", request, found, reasons, is_new, has_new_content=bool(outdated))
+        return change._replace(request=request, reasons=reasons) if change.differences or reasons else None
 
     def _require_free_names(self, names: list[str], networks: list[Network]) -> None:
         """Raises CliError if the project needs a name that a network or service outside the project already has.
@@ -566,6 +558,26 @@ class Planner:
             if not self._choices.keep_existing:
                 raise CliError(line)
             yield line
+
+
+def service_change(
+    request: ServiceRequest, service: Service | None, network_names: Mapping[str, str], contents: ContentChanges
+) -> ServiceChange:
+    """Returns what a request changes in a service, which is None if it does not exist yet. An update without
+    differences and reasons changes nothing.
+    """
+    if service is None:
+        return ServiceChange("create", request, [], [])
+    found = differences(service["Spec"], request.spec, network_names)
+    is_rebuilt = request.spec["Name"] in contents.rebuilt
+    is_new = is_rebuilt or image_of(request.spec) != image_of(service["Spec"])
+    if mode_of(service["Spec"]) != mode_of(request.spec):
+        return ServiceChange("replace", request, found, [], is_new)
+    outdated = contents.outdated_in(service["Spec"])
+    reasons = [f"new content of {kind} {file}" for kind, file in outdated]
+    if is_rebuilt:
+        reasons.append(f"new build of {image_of(request.spec)}")
+    return ServiceChange("update", request, found, reasons, is_new, has_new_content=bool(outdated))
 
 
 def _built_images(project: Project, specs: Iterable[ServiceSpec]) -> set[str]:

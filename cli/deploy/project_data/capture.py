@@ -1,4 +1,4 @@
-"""Takes the backup of a project's data before ``up`` changes an image or runs a job.
+"""Takes the backup of a project's data before ``compose up`` or ``stack deploy`` changes an image or runs a job.
 
 1. A deployment that may change data (``planning/data_changes.py``) waits until its backup is stored. If the backup
    fails or is incomplete, nothing is deployed.
@@ -13,7 +13,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, Self
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
@@ -46,7 +46,7 @@ class _TooLarge(CliError):
 
 
 class DeploymentBackup:
-    """The backup that one ``compose up`` takes of the project's data that has a backup schedule."""
+    """The backup that one deployment takes of the project's data that has a backup schedule."""
 
     def __init__(
         self, client: Client, project: str, *, is_required: bool, skip_option: str = "--no-backup"
@@ -61,6 +61,12 @@ class DeploymentBackup:
         self._parts: list[Any] = []
         #: The IDs of the operations that store the captured data in the background.
         self._storing_ids: list[str] = []
+
+    @classmethod
+    def for_options(cls, client: Client, project: str, *, require_backup: bool) -> Self:
+        """Returns the backup of a command that has the options ``--no-backup`` and ``--require-backup``."""
+        skip_option = "--no-backup instead of --require-backup" if require_backup else "--no-backup"
+        return cls(client, project, is_required=require_backup, skip_option=skip_option)
 
     def take(self, plan: ProjectPlan, *, may_change_data: bool, has_renames: bool) -> tuple[str, ...]:
         """Backs up the data if the plan calls for that, and returns the IDs of the backups, if any.

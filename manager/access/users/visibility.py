@@ -81,6 +81,16 @@ def require_caller(view: View, origin: Origin | None) -> User | None:
     return found
 
 
+def callers_name(view: View) -> str:
+    """Returns the caller's name: that of the swarm's user, or else of the account on the manager's host. A caller
+    with neither gets a description, such as ``uid 1000``. The name is empty if the caller is not known.
+    """
+    origin = ORIGIN.get()
+    if (caller := require_caller(view, origin)) is not None:
+        return caller.name
+    return "" if origin is None else origin.who.rpartition("(")[2].removesuffix(")")
+
+
 def callers_view(view: View, service: Service | None = None) -> View:
     """Returns the part of ``view``, the swarm's state, that the sender of the current request may see.
 

@@ -30,8 +30,10 @@ REQUESTER: ContextVar[Requester | None] = ContextVar("requester", default=None)
 
 
 @contextmanager
-def acting_for(requester: Requester) -> Iterator[None]:
-    """Attributes the store changes within the ``with`` block to ``requester``, for authorization and audit."""
+def acting_for(requester: Requester | None) -> Iterator[None]:
+    """Attributes the store changes within the ``with`` block to ``requester``, for authorization and audit.
+    None stands for the managers themselves.
+    """
     token = REQUESTER.set(requester)
     try:
         yield

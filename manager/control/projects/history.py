@@ -12,23 +12,24 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt, one_line
 from pyswarm.common.types.deployment import (
     Deployment,
-    DeploymentFile,
     DeploymentInfo,
     DeploymentNote,
     DeploymentState,
 )
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.access.users.visibility import callers_name
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.projects.builds import LocalBuild, gone_builds, needed_builds
-from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
+from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, require_project
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.tasks.deployments import records
-from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, rollback_target
-from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, take_snapshot
+from pyswarm.manager.tasks.deployments import observed, records
+from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, is_settling, rollback_target
+from pyswarm.manager.tasks.deployments.observer import settle, update_with_files
+from pyswarm.manager.tasks.deployments.snapshot import take_snapshot
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.backups.records import BACKUP
 from pyswarm.manager.volume_data.operations.steps import unfinished
@@ -81,9 +82,13 @@ class ProjectHistory(ControlHandlers):
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
         note, backups = _truncated(decoded(request.note, DeploymentNote)), _lines(request.backups, _MAX_BACKUPS)
         new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
-        snapshot = await self._snapshot(request.name)
+        snapshot = take_snapshot(self._store.view, request.name)
+        if note.renamed:
+            # The client has removed the renamed services already, which is part of its own deployment.
+            await self._store.update(lambda tx: observed.drop(tx, request.name), reason="deployment")
+        await settle(self._store, snapshot)
         try:
-            await self._store.update(lambda tx: records.begin(tx, snapshot, new, backups), reason="deployment")
+            await update_with_files(self._store, snapshot, lambda tx: records.begin(tx, snapshot, new, backups))
         except ChangeTooLarge as exc:
             log.warning("a project is too large for its history", project=request.name, reason=str(exc))
         return pb.Empty()
@@ -111,7 +116,7 @@ class ProjectHistory(ControlHandlers):
         view = self._store.view
         snapshot = None
         if is_applying(view):
-            snapshot = await self._snapshot(request.name, _services_kept_by_rollback(view, request.name))
+            snapshot = take_snapshot(view, request.name, _services_kept_by_rollback(view, request.name))
 
         def build(tx: Transaction) -> None:
             if snapshot is not None and is_applying(tx.view):
@@ -119,10 +124,13 @@ class ProjectHistory(ControlHandlers):
                     tx, snapshot, state if state is DeploymentState.INCOMPLETE else DeploymentState.STARTING
                 )
             if state in (DeploymentState.HEALTHY, DeploymentState.FAILED):
-                records.judge(tx, request.name, is_up=state is DeploymentState.HEALTHY)
-            _delete_unused_files(tx, request.name)
+                records.judge(tx, request.name, request.token, is_up=state is DeploymentState.HEALTHY)
+            records.delete_unused_files(tx, request.name)
 
-        await self._store.update(build, reason="deployment")
+        if snapshot is None:
+            await self._store.update(build, reason="deployment")
+        else:
+            await update_with_files(self._store, snapshot, build)
         return pb.Empty()
 
     @handles(calls.REMOVE_DEPLOYMENT)
@@ -131,31 +139,8 @@ class ProjectHistory(ControlHandlers):
         deployments then expire like any others.
         """
         require_project(self._store.view, request.name)
-
-        def build(tx: Transaction) -> None:
-            for deployment in history_of(tx.view, request.name):
-                tx.delete(deployment)
-            _delete_unused_files(tx, request.name)
-
-        await self._store.update(build, reason="history remove")
+        await self._store.update(lambda tx: records.delete_history(tx, request.name), reason="history remove")
         return pb.Empty()
-
-    async def _snapshot(self, project: str, only: set[str] | None = None) -> DeploymentSnapshot:
-        """Returns the project's present specs, and the content of its own secrets and configs that its services
-        use, for its history of deployments. With ``only``, the result has just the services of these names.
-
-        The copies of the secrets and configs are stored here, as together they may not fit into one transaction.
-        """
-
-        def add(tx: Transaction, file: DeploymentFile) -> bool:
-            if file.id not in tx.view.deployment_files:
-                tx.create(file)
-            return True
-
-        await self._raft.read_barrier()
-        snapshot = take_snapshot(self._store.view, project, only)
-        await self._store.update_each(snapshot.files, add, reason="files of a deployment")
-        return snapshot
 
 
 def _services_kept_by_rollback(view: View, project: str) -> set[str] | None:
@@ -170,14 +155,9 @@ def _services_kept_by_rollback(view: View, project: str) -> set[str] | None:
     return None
 
 
-def _delete_unused_files(tx: Transaction, project: str) -> None:
-    for file in filter(None, map(tx.view.deployment_files.get, records.unused_files(tx.view, project))):
-        tx.delete(file)
-
-
 def _info(view: View, history: Sequence[Deployment], deployment: Deployment, token: str | None) -> DeploymentInfo:
     state = deployment.state.value
-    if awaits_client(deployment) and deployment.token != token:
+    if awaits_client(deployment) and not is_settling(deployment) and deployment.token != token:
         state = "interrupted"
     elif deployment.state is DeploymentState.STARTING and deployment is not history[-1]:
         state = "replaced"
@@ -194,6 +174,7 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
         is_rollback_target=deployment is rollback_target(history),
         backups=tuple(sorted(deployment.backups)) if are_usable else (),
         backed_up_at=max(times, default=None),
+        is_observed=deployment.is_observed,
     )
 
 

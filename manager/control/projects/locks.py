@@ -10,7 +10,7 @@ that finds nothing to do writes nothing.
   stored after the release, when the next command has the lock already.
 """
 
-from datetime import datetime, timedelta
+from datetime import timedelta
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from pyswarm.common.text import excerpt, one_line
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
 from pyswarm.manager.access.users import require_caller, require_role
-from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.access.users.visibility import callers_name, stacks_in_words
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -49,19 +49,9 @@ def require_project(view: View, name: str) -> None:
         )
 
 
-def callers_name(view: View) -> str:
-    """Returns the caller's name: that of the swarm's user, or else of the account on the manager's host. A caller
-    with neither gets a description, such as ``uid 1000``. The name is empty if the caller is not known.
-    """
-    origin = ORIGIN.get()
-    if (caller := require_caller(view, origin)) is not None:
-        return caller.name
-    return "" if origin is None else origin.who.rpartition("(")[2].removesuffix(")")
-
-
 class ProjectLocks(ControlHandlers):
-    """Grants, renews and releases the locks that let one command at a time change a Compose project. Runs on the
-    leader only.
+    """Grants, renews and releases the locks that let one command at a time change a project. Runs on the leader
+    only.
     """
 
     def __init__(self, shared: ControlContext) -> None:
@@ -110,7 +100,7 @@ class ProjectLocks(ControlHandlers):
         now = timestamp(self._clock.now())
         self._forget_earlier_terms()
         found = (self._granted.get(project), self._store.view.project_locks.get(project))
-        return next((lock for lock in found if lock is not None and _is_valid(lock, now)), None)
+        return next((lock for lock in found if lock is not None and lock.is_valid(now)), None)
 
     async def require(self, project: str, token: str) -> None:
         """Raises an error if the caller may not change the project, or if the project is locked with another token
@@ -125,7 +115,7 @@ class ProjectLocks(ControlHandlers):
         if held.token != token:
             raise FailedPrecondition(f"{held.holder} has locked the project {project}: try again")
         stored = self._store.view.project_locks.get(project)
-        if stored is None or stored.token != token or not _is_valid(stored, timestamp(self._clock.now())):
+        if stored is None or stored.token != token or not stored.is_valid(timestamp(self._clock.now())):
             await self._grant(project, token, held.holder, store=True)
 
     def _forget_earlier_terms(self) -> None:
@@ -142,12 +132,12 @@ class ProjectLocks(ControlHandlers):
         lock = ProjectLock(
             id=project, token=token, holder=one_line(holder, MAX_TEXT_CHARS), expires_at=now + _TIMEOUT
         )
-        self._granted = {name: granted for name, granted in self._granted.items() if _is_valid(granted, now)}
+        self._granted = {name: granted for name, granted in self._granted.items() if granted.is_valid(now)}
         self._granted[project] = lock
 
         def build(tx: Transaction) -> None:
             for other in list(tx.view.project_locks.values()):
-                if other.id != project and not _is_valid(other, now):
+                if other.id != project and not other.is_valid(now):
                     tx.delete(other)
             if (stored := tx.view.project_locks.get(project)) is None:
                 tx.create(lock)
@@ -156,10 +146,3 @@ class ProjectLocks(ControlHandlers):
 
         if store:
             await self._store.update(build, reason="project lock")
-
-
-def _is_valid(lock: ProjectLock, now: datetime) -> bool:
-    """Returns whether a lock has not expired. A lock that expires too far in the future is invalid too, as it
-    comes from a clock that was ahead.
-    """
-    return now < lock.expires_at <= now + 2 * _TIMEOUT

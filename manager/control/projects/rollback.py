@@ -73,7 +73,7 @@ class ProjectRollback(ControlHandlers):
             if await is_gone(self._copies, build):
                 raise FailedPrecondition(
                     f"no host that is up has the image {build.image} of deployment {plan.number}: "
-                    "run 'pyswarm compose up' with its sources"
+                    "build it again from its sources, and deploy it"
                 )
         return object_reply(replace(plan, replaced=_restored_already(self._store.view, request.name, plan)))
 

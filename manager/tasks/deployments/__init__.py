@@ -1,3 +1,3 @@
-"""Keeps the history of each Compose project's deployments (runs of ``compose up``, and rollbacks): records them,
-decides when one is healthy, and plans the return to an earlier one.
+"""Keeps the history of the deployments of each Compose project and stack: records them, whichever client makes
+them, decides when one is healthy, and plans the return to an earlier one. A stack counts as a project here.
 """

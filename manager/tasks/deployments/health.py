@@ -4,8 +4,8 @@ healthy. Pure.
 - Only a deployment that is starting or has failed can change its state here. A healthy deployment stays healthy.
 - The services that the deployment records as stopped do not count. A deployment without any other service does not
   become healthy.
-- A deployment has failed if the update of one of its services is paused, or has been rolled back since the
-  deployment began.
+- A deployment has failed if the update of one of its services is paused, or has been rolled back automatically
+  since the deployment began.
 - Otherwise a deployment is healthy once each of its services exists with the recorded task template and image, is
   neither stopped nor being updated, and has enough tasks that have run for a while
   (``common/services/readiness.py``). A job service must have completed instead, unless it has a schedule.
@@ -27,7 +27,8 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.snapshot import as_recorded
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.features.dependencies import is_met
-from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, is_active, is_halted
+from pyswarm.manager.tasks.orchestrator.meaning import means_same
+from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, PAUSED, UPDATING, is_active, is_halted
 
 
 def is_open(deployment: Deployment) -> bool:
@@ -45,7 +46,7 @@ def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float)
         return deployment.state
     specs = [spec for spec in deployment.spec.services if spec.name not in deployment.spec.stopped]
     services = [view.services.by_name(spec.name) for spec in specs]
-    if any(service is not None and _has_failed(service, deployment.created_at) for service in services):
+    if any(is_halted(service) or was_undone(service, deployment.created_at) for service in filter(None, services)):
         return DeploymentState.FAILED
     is_up = all(
         service is not None and _has_spec(view, service, spec) and _is_up(view, service, now, stable_s)
@@ -63,22 +64,22 @@ def has_completed(view: View, job: Service) -> bool:
     )
 
 
-def _has_failed(service: Service, since: datetime) -> bool:
-    """Returns whether the service's update or rollback is paused, or its latest change is a rollback that began at
-    or after ``since``.
-    """
+def was_undone(service: Service, since: datetime) -> bool:
+    """Returns whether the service's latest change is an automatic rollback that began at or after ``since``."""
     status = service.update_status
-    if status is None or status.state in (UPDATING, COMPLETED):
+    # Only a rollback that a user has asked for leaves a previous spec.
+    if status is None or status.state in (UPDATING, PAUSED, COMPLETED) or service.previous_spec is not None:
         return False
-    return is_halted(service) or (status.started_at is not None and status.started_at >= since)
+    return status.started_at is not None and status.started_at >= since
 
 
 def _has_spec(view: View, service: Service, spec: ServiceSpec) -> bool:
-    """Returns whether the service has the same task template and the same image content as ``spec``, a service
-    spec from the history of its Compose project.
+    """Returns whether the service has an equivalent task template and the same image content as ``spec``, a
+    service spec from the history of its Compose project.
     """
     present = as_recorded(view, service.spec)
-    return (present.task_template, present.pyswarm.image_key) == (spec.task_template, spec.pyswarm.image_key)
+    is_same_build = present.pyswarm.image_key == spec.pyswarm.image_key
+    return is_same_build and means_same(present.task_template, spec.task_template)
 
 
 def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool:

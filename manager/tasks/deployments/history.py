@@ -10,6 +10,8 @@ deployments, and the *protected* ones however old they are:
 - the deployment whose volume data a further rollback may restore, if the present deployment is a rollback that has
   left the data as it is (``awaiting_data``).
 
+Observed deployments (``observed.py``) have no backup, and so never push out the newest deployment that has one.
+
 A deployment in the history keeps the volume backups that were taken when the next deployment began. The leader's
 cleanup of replaced images spares the images of protected deployments even when disk space is low.
 """
@@ -17,6 +19,7 @@ cleanup of replaced images spares the images of protected deployments even when 
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
+from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.consensus.state import View
@@ -38,6 +41,14 @@ def histories(view: View) -> Iterator[list[Deployment]]:
         yield history_of(view, project)
 
 
+def is_of_project(history: Sequence[Deployment]) -> bool:
+    """Returns whether ``compose up`` has made the services that a history has recorded last. Otherwise it is the
+    history of a stack.
+    """
+    recorded = (deployment.spec.services for deployment in reversed(history) if deployment.spec.services)
+    return any(PROJECT_LABEL in spec.labels for spec in next(recorded, ()))
+
+
 def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
     """Returns the last healthy deployment before the newest one in a Compose project's history, or None if there
     is none.
@@ -45,11 +56,17 @@ def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
     return next((earlier for earlier in reversed(history[:-1]) if earlier.state is DeploymentState.HEALTHY), None)
 
 
+def is_settling(deployment: Deployment) -> bool:
+    """Returns whether the leader still collects the changes of an observed deployment."""
+    return deployment.is_observed and deployment.state is DeploymentState.APPLYING
+
+
 def is_half_done(deployment: Deployment) -> bool:
     """Returns whether the ``compose`` command that began the deployment has not made all its changes: the command
     is still at work, was interrupted, or has met an error.
     """
-    return deployment.state in (DeploymentState.APPLYING, DeploymentState.INCOMPLETE)
+    is_unfinished = deployment.state in (DeploymentState.APPLYING, DeploymentState.INCOMPLETE)
+    return is_unfinished and not deployment.is_observed
 
 
 def awaits_client(deployment: Deployment) -> bool:
@@ -141,6 +158,9 @@ def expired(history: Sequence[Deployment]) -> list[Deployment]:
     deployment.
     """
     kept = {deployment.number for deployment in protected(history)}
+    backed_up = max((deployment.number for deployment in history if deployment.backups), default=0)
+    if sum(later.number > backed_up and not later.is_observed for later in history) < KEPT_DEPLOYMENTS:
+        kept.add(backed_up)
     return [deployment for deployment in history[:-KEPT_DEPLOYMENTS] if deployment.number not in kept]
 
 

@@ -4,6 +4,8 @@
    backups of the previous deployment are known even if the client is killed.
 2. ``record`` gives the deployment its specs, once the client has made the changes.
 3. ``judge`` stores whether the services have come up, for a client that has waited for them.
+
+``observed.py`` has the transactions for the clients that do not report their deployments.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,6 +16,7 @@ from pyswarm.common.services.readiness import CLIENT_STABLE_S
 from pyswarm.common.types.deployment import (
     NOTICE_KEY_CHARS,
     Deployment,
+    DeploymentFile,
     DeploymentNote,
     DeploymentSpec,
     DeploymentState,
@@ -27,6 +30,13 @@ from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, crede
 _MAX_NOTICES = 1000
 
 
+def record_first(tx: Transaction, now: DeploymentSnapshot) -> None:
+    """Records a project as it runs (``now``), if it has services but no history."""
+    if now.spec.services and not history_of(tx.view, now.spec.name):
+        note = DeploymentNote(changes=("deployed before the history began",))
+        tx.create(_numbered(Deployment(id="", spec=now.spec, state=DeploymentState.STARTING, note=note), 1))
+
+
 def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Sequence[str]) -> None:
     """Adds the deployment ``new`` to its Compose project's history with the next number, and deletes the old
     deployments that the history no longer keeps.
@@ -37,13 +47,10 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
     changes nothing.
     """
     project = now.spec.name
+    record_first(tx, now)
     history = history_of(tx.view, project)
-    if history and history[-1].token == new.token:
+    if history and new.token and history[-1].token == new.token:
         return  # The client repeats a request whose answer was lost.
-    if not history and now.spec.services:
-        note = DeploymentNote(changes=("deployed before the history began",))
-        tx.create(_numbered(Deployment(id="", spec=now.spec, state=DeploymentState.STARTING, note=note), 1))
-        history = history_of(tx.view, project)
     if history:
         previous = history[-1]
         new = replace(new, shown_notices=previous.shown_notices)
@@ -84,18 +91,18 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
             # The backups were taken for a next deployment, which does not exist after all.
             resumed = replace(previous, backups=())
             tx.update(replace(resumed, state=state, token=present.token) if is_retry else resumed)
-    _delete(tx, expired(history_of(tx.view, now.spec.name)))
+    delete_expired(tx, now.spec.name)
 
 
-def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
+def judge(tx: Transaction, project: str, token: str, *, is_up: bool) -> None:
     """Updates the state of a Compose project's newest deployment after its ``compose`` command has waited for the
-    services. ``is_up`` says whether they came up.
+    services, unless that deployment has another ``token``. ``is_up`` says whether the services came up.
 
     If they did not, a deployment that is starting becomes FAILED. If they did, all services are checked before the
     deployment counts as healthy, because the command may have waited for only some.
     """
     history = history_of(tx.view, project)
-    if not history:
+    if not history or history[-1].token != token:
         return
     present = history[-1]
     if is_up:
@@ -111,12 +118,30 @@ def add_shown_notices(tx: Transaction, project: str, keys: Sequence[str]) -> Non
         tx.update(replace(history[-1], shown_notices=tuple(shown)[-_MAX_NOTICES:]))
 
 
-def unused_files(view: View, project: str) -> list[str]:
-    """Returns the ids of the stored copies of the project's secrets and configs that none of its deployments
-    uses.
-    """
-    used = {file_id for deployment in history_of(view, project) for file_id in deployment.spec.files}
-    return [file.id for file in view.deployment_files.values() if file.project == project and file.id not in used]
+def add_file(tx: Transaction, file: DeploymentFile) -> bool:
+    """Stores the copy of a secret or config unless it exists, and returns True."""
+    if file.id not in tx.view.deployment_files:
+        tx.create(file)
+    return True
+
+
+def delete_expired(tx: Transaction, project: str) -> None:
+    """Deletes the old deployments that the project's history no longer keeps."""
+    _delete(tx, expired(history_of(tx.view, project)))
+
+
+def delete_history(tx: Transaction, project: str) -> None:
+    """Deletes all of a project's deployments, with their copies of secrets and configs."""
+    _delete(tx, history_of(tx.view, project))
+    delete_unused_files(tx, project)
+
+
+def delete_unused_files(tx: Transaction, project: str) -> None:
+    """Deletes the copies of the project's secrets and configs that none of its deployments uses."""
+    used = {file_id for deployment in history_of(tx.view, project) for file_id in deployment.spec.files}
+    for file in list(tx.view.deployment_files.values()):
+        if file.project == project and file.id not in used:
+            tx.delete(file)
 
 
 def _with_rotated(view: View, previous: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:

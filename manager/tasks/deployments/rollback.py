@@ -33,7 +33,13 @@ from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.deployed import has_same_content
 from pyswarm.manager.tasks.deployments import kept
 from pyswarm.manager.tasks.deployments.health import has_completed
-from pyswarm.manager.tasks.deployments.history import awaiting_data, history_of, rollback_target
+from pyswarm.manager.tasks.deployments.history import (
+    awaiting_data,
+    history_of,
+    is_of_project,
+    is_settling,
+    rollback_target,
+)
 from pyswarm.manager.tasks.deployments.snapshot import (
     FileName,
     as_recorded,
@@ -170,16 +176,21 @@ def find_target(history: Sequence[Deployment], project: str, number: int) -> Dep
     or if the deployment was interrupted before its services were recorded.
     """
     if not history:
-        raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
-    hint = f"{quoted_command('pyswarm compose', option('-p', project), 'history')} lists the deployments"
+        raise NotFound(f"{project} has no history: it begins with the next deployment")
+    if is_of_project(history):
+        hint = f"{quoted_command('pyswarm compose', option('-p', project), 'history')} lists the deployments"
+    else:
+        hint = f"{quoted_command('pyswarm stack history', project)} lists the deployments"
     if number:
         found = next((deployment for deployment in history if deployment.number == number), None)
     else:
         found = rollback_target(history)
     if found is None and number:
-        raise NotFound(f"project {project} has no deployment {number}: {hint}")
+        raise NotFound(f"{project} has no deployment {number}: {hint}")
     if found is None:
         raise FailedPrecondition(f"no earlier deployment of {project} was healthy, so give a number: {hint}")
+    if is_settling(found):
+        raise FailedPrecondition(f"deployment {found.number} is the present one, and is not recorded yet: {hint}")
     if not found.spec.services:
         raise FailedPrecondition(f"deployment {found.number} was interrupted before it was recorded: {hint}")
     return found

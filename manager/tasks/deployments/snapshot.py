@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
-from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, ONE_OFF_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, ONE_OFF_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, FileUse, file_uses, key_of
 from pyswarm.common.domains.labels import labels_of
@@ -25,6 +25,7 @@ FileName = tuple[FileKind, str]
 #: Matches the end of the secret names that ``compose up`` gives to mounted files, and to the parts of mounted
 #: directories.
 _MOUNTED = re.compile(r"-[0-9a-f]{8}(?P<part>\.\d+\.\d+)?\Z")
+_CRONJOB_SCALEDOWN_LABEL = "swarm.cronjob.scaledown"
 
 
 class DeploymentSnapshot(NamedTuple):
@@ -39,13 +40,11 @@ class DeploymentSnapshot(NamedTuple):
 
 
 def services_of(view: View, project: str) -> dict[str, Service]:
-    """Returns the services that ``compose up`` has made for the project, by name. The jobs of ``compose run`` are
-    left out.
-    """
+    """Returns the services of a project or stack, by name. The jobs of ``compose run`` are left out."""
     services = {}
     for service in view.services.values():
         labels = service.spec.labels
-        if labels.get(STACK_LABEL) == project and PROJECT_LABEL in labels and ONE_OFF_LABEL not in labels:
+        if labels.get(STACK_LABEL) == project and ONE_OFF_LABEL not in labels:
             services[service.spec.name] = service
     return services
 
@@ -78,7 +77,7 @@ def take_snapshot(view: View, project: str, only: Container[str] | None = None) 
 def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
     """Returns a stored service spec in the form that a Compose project's history records: it refers to networks,
     secrets and configs by name instead of id, and its count of forced updates and its flag ``image_rebuilt`` are
-    reset.
+    reset. It lacks the label with which swarm-cronjob suspends a schedule for a moment.
     """
     template, container = spec.task_template, spec.task_template.container_spec
     networks = []
@@ -91,7 +90,8 @@ def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
         configs=tuple(replace(reference, config_id="") for reference in container.configs),
     )
     template = replace(template, container_spec=container, networks=tuple(networks), force_update=0)
-    return replace(spec, task_template=template, pyswarm=replace(spec.pyswarm, image_rebuilt=False))
+    labels = {key: value for key, value in spec.labels.items() if key != _CRONJOB_SCALEDOWN_LABEL}
+    return replace(spec, labels=labels, task_template=template, pyswarm=replace(spec.pyswarm, image_rebuilt=False))
 
 
 def name_of(file: DeploymentFile) -> FileName:

@@ -48,10 +48,10 @@ def means_same(spec: TaskSpec, other: TaskSpec) -> bool:
     first, second = spec.container_spec, other.container_spec
     if spec.force_update != other.force_update or any(getattr(first, n) != getattr(second, n) for n in _TELLING):
         return False
-    return file_keys(first) == file_keys(second) and _normalized(spec) == _normalized(other)
+    return file_keys(first) == file_keys(second) and normalized(spec) == normalized(other)
 
 
-def _normalized(spec: TaskSpec) -> TaskSpec:
+def normalized(spec: TaskSpec) -> TaskSpec:
     """Returns a task's spec in a normal form for comparing: with defaults filled in, and without the mounts that
     pyswarm has added for the ``VOLUME`` paths of the image.
     """

@@ -1,4 +1,4 @@
-// The table of a Compose project's last deployments.
+// The table of a stack's or Compose project's last deployments.
 
 import { useApi } from "../lib/api.js";
 import { command } from "../lib/format.js";
@@ -10,6 +10,11 @@ import { Table } from "./table.js";
 /** How often the history is polled, as a deployment's state changes without an event. */
 const INTERVAL_MS = 5000;
 const TONES = { healthy: "ok", applying: "busy", starting: "busy", failed: "error", incomplete: "error", interrupted: "warning" };
+
+/** Lists a deployment's changes, and says if it was made by a client that makes no backup first. */
+function changesOf({ Note, IsObserved }) {
+  return [Note.Changes.join(", "), IsObserved && "no backup before"].filter(Boolean).join("; ");
+}
 
 const COLUMNS = [
   { title: "Number", numeric: true, cell: (each) => each.Number },
@@ -23,15 +28,16 @@ const COLUMNS = [
       ${MissingImages.length > 0 && html`<br /><span class="muted">Image gone: ${MissingImages.join(", ")}</span>`}`,
   },
   { title: "Backup", wide: true, cell: (each) => html`<${Ago} time=${each.BackedUpAt} />` },
-  { title: "Changes", cell: ({ Note }) => html`<span class="long">${Note.Changes.join(", ")}</span>` },
+  { title: "Changes", cell: (each) => html`<span class="long">${changesOf(each)}</span>` },
 ];
 
 /** Renders a project's deployments and the command for a rollback. Renders nothing for a stack without a history. */
-export function History({ project }) {
+export function History({ project, isStack }) {
   const { data } = useApi(`/pyswarm/projects/${encodeURIComponent(project)}/deployments`, { everyMs: INTERVAL_MS });
   if (!data?.length) return null;
   const target = data.find((each) => each.IsRollbackTarget);
-  const back = target && html`<${Command} text=${command("pyswarm", "compose", "-p", project, "rollback", target.Number)} />`;
+  const words = isStack ? ["stack", "rollback", project] : ["compose", "-p", project, "rollback"];
+  const back = target && html`<${Command} text=${command("pyswarm", ...words, target.Number)} />`;
   return html`
     <${Card} title="History" actions=${back} flush>
       <${Table} label="History" rows=${data.toReversed()} rowKey=${(each) => each.Number} columns=${COLUMNS} />

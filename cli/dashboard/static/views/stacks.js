@@ -40,6 +40,8 @@ export function Stacks() {
     <//>`;
 }
 
+const PROJECT_LABEL = "pyswarm.compose.project";
+
 export function StackDetails({ params: { name } }) {
   const result = useServices({ label: { [`${STACK_LABEL}=${name}`]: true } });
   const services = result.data ?? [];
@@ -59,7 +61,7 @@ export function StackDetails({ params: { name } }) {
           <${Problems} problems=${problems} />
           <${Card} title="Services" flush><${ServiceTable} services=${services} /><//>
           ${dataCards}
-          <${History} project=${name} />
+          <${History} project=${name} isStack=${!services.some(({ Spec }) => PROJECT_LABEL in Spec.Labels)} />
           <${UsagePlots} of=${{ stack: name }} />`}
       <//>
     <//>`;

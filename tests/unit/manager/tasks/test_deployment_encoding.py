@@ -39,3 +39,8 @@ def test_the_encoding_has_not_changed(obj: Stored) -> None:
     kind = entry.kind_of(obj)
     stored = bytes.fromhex((GOLDEN / f"{kind.replace('-', '_')}_v5.hex").read_text())
     assert entry.decode_object(kind, msgspec.Raw(stored)) == obj
+
+
+def test_the_encoding_of_an_observed_deployment_has_not_changed() -> None:
+    stored = bytes.fromhex((GOLDEN / "observed_deployment_v10.hex").read_text())
+    assert entry.decode_object("deployment", msgspec.Raw(stored)) == Deployment(id="shop/1", is_observed=True)
