@@ -41,8 +41,10 @@ _MAX_NAMED = 3
 _MAX_PAUSE_S = 300.0
 
 
-class _TooLarge(CliError):
-    """A backup has failed because a host has found a volume too large. The next backup leaves that volume out."""
+class _WorthRepeating(CliError):
+    """A backup has failed for a reason that a second backup will not meet: a host has found a volume too large,
+    which the second backup leaves out, or the managers' answer was lost.
+    """
 
 
 class DeploymentBackup:
@@ -85,7 +87,7 @@ class DeploymentBackup:
             return self._complete(answer, must_succeed=must_succeed, until_stored=uses_volumes or must_succeed)
 
         try:
-            with suppress(_TooLarge):
+            with suppress(_WorthRepeating):
                 return attempt()
             return attempt()
         except NoDaemon:
@@ -163,7 +165,7 @@ class DeploymentBackup:
         if self._parts:
             return
         if answer.get("Operations"):
-            raise CliError("the list of its volumes was lost in an election of the managers; try again")
+            raise _WorthRepeating("the list of its volumes was lost in an election of the managers; try again")
         # The plan of a restore lists all data of the project, whether it has a schedule or not.
         if self._is_required and any(
             ask(self._client, self._project, "restore", {}, gives_up=True, plan="1").values()
@@ -247,7 +249,7 @@ def _raise_if_failed(backup: Any) -> None:
     if reason := _failure_of(backup):
         # A gateway of the previous release names no causes.
         is_too_large = ErrorCause.TOO_LARGE in backup.get("Causes", ())
-        raise _TooLarge(reason) if is_too_large else CliError(reason)
+        raise _WorthRepeating(reason) if is_too_large else CliError(reason)
 
 
 def _by_reason(left_out: list[Any]) -> dict[str, list[Any]]:

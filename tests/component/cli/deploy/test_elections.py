@@ -120,7 +120,11 @@ def second_stack_deploy(world: World, folder: Path) -> str:
     command = first_stack_deploy(world, folder)
     run(world, command)
     write_release(folder, 2, is_stack=True)
-    return command
+    return f"{command} --no-backup"
+
+
+def stack_deploy_with_backup(world: World, folder: Path) -> str:
+    return second_stack_deploy(world, folder).removesuffix(" --no-backup")
 
 
 SCENARIOS = [
@@ -219,6 +223,13 @@ def numbers_of(scenario: Scenario, wanted: Any) -> list[int]:
     with prepared(scenario) as (world, command), election(world) as undisturbed:
         run(world, command)
     return [number for number, call in enumerate(undisturbed.calls) if call is wanted]
+
+
+def test_a_backup_that_a_job_needs_is_made_again_if_its_answer_is_lost() -> None:
+    number = numbers_of(stack_deploy_with_backup, calls.BACKUP_PROJECT)[0]
+    with prepared(stack_deploy_with_backup) as (world, command), election(world, number, Fate.STORED):
+        run(world, command)
+        assert [len(entry.backups) for entry in history_of(world.store.view, "app")] == [1, 0]
 
 
 def test_a_deployment_continues_after_the_leader_has_given_services_its_new_config() -> None:
