@@ -68,7 +68,8 @@ def test_the_earlier_file_restarts_nothing_after_a_rollback(shop: Shop) -> None:
     assert [(row["User"], row["Changes"]) for row in shop.wait_healthy(2)][1] == ("root", CHANGES)
     assert "Stack shop is back at deployment 1" in shop.run("pyswarm", "stack", "rollback", "shop")
     (task,) = shop.cluster.running("shop_a")
-    assert shop.cluster.inside(task.node, task.container, "sh", "-c", "cat /page; echo $RELEASE").stdout == "11\n"
+    found = shop.cluster.lab.docker(task.node, "exec", task.container, "sh", "-c", "cat /page; echo $RELEASE")
+    assert found.stdout == "11\n"
     before = shop.task_ids()
     shop.deploy("1")
     assert [row["Changes"] for row in shop.history()][2:] == ["rollback to 1"]

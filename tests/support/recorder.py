@@ -16,6 +16,20 @@ from pyswarm.common.errors import CAUSES_HEADER
 API_VERSION = "1.47"
 
 
+def answer_without_history(path: str) -> Any:
+    """Returns the answer of a swarm without a history, data or new contents to one of the requests with which
+    ``stack deploy`` locks, backs up and records. Returns None for any other request.
+    """
+    if path.startswith("/pyswarm/projects/"):
+        return [] if path.endswith("/deployments") else {"Holder": ""}
+    empty: dict[str, Any] = {
+        "/pyswarm/stacks/compare": {"Secrets": [], "Configs": [], "Services": []},
+        "/pyswarm/volumes": {"Volumes": []},
+        "/pyswarm/operations": [],
+    }
+    return empty.get(path)
+
+
 class Recorder:
     """A fake daemon that records the POST requests of a client.
 
@@ -25,7 +39,7 @@ class Recorder:
     def __init__(self, host: str) -> None:
         self.host = host
         self.posted: list[tuple[str, dict[str, str], dict[str, str], Any]] = []
-        self.answers: dict[str, Any] = {}
+        self.answers: dict[str, Any] = {"/tasks": [], "/nodes": []}
 
     async def answer(self, request: web.Request) -> web.Response:
         """Records and accepts a POST to Docker's API, and answers other requests from ``answers``, or with 404."""
@@ -35,6 +49,8 @@ class Recorder:
             return web.Response(text="OK", headers=headers)
         if path == "/pyswarm/stacks/check":
             return web.json_response({}, headers=headers)
+        if path not in self.answers and (empty := answer_without_history(path)) is not None:
+            return web.json_response(empty, headers=headers)
         # It has no other of pyswarm's own routes, and says so as a gateway does.
         value: Any = {"message": "page not found" if "/pyswarm/" in path else f"{path} is not here"}
         status = 404

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from support.recorder import answer_without_history
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
@@ -63,6 +64,8 @@ class Daemon:
             if image not in self.images:
                 raise DaemonError(500, "no registry here")
             return self.images[image]
+        if (empty := answer_without_history(path)) is not None:
+            return empty
         if method == "GET":
             return self._get(kind, rest[0] if rest else "", query or {})
         if path == "/pyswarm/stacks/check":
