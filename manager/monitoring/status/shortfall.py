@@ -242,10 +242,13 @@ class _Waits:
         key = (service.id, must_end)
         if key not in self._by_awaited:
             self._by_awaited[key] = EPOCH  # Services that wait for each other have no excuse.
-            times = (self._task_until(service, task, must_end) for task in self._view.tasks.by_service(service.id))
-            # An update has a deadline of its own, unless it waits for a user.
-            has_deadline = rollback.is_active(service) and not service.awaits_promotion
-            until = self._now if has_deadline else max(times, default=EPOCH)
+            tasks = self._view.tasks.by_service(service.id)
+            until = max((self._task_until(service, task, must_end) for task in tasks), default=EPOCH)
+            if rollback.is_active(service) and not service.awaits_promotion:
+                # The task may wait for the whole update, which goes on as long as it creates tasks in time.
+                patience_ns = rollback.config_of(service).delay_ns + service.spec.pyswarm.progress_deadline_ns
+                created_at = max((task.created_at for task in tasks), default=EPOCH)
+                until = max(until, created_at + timedelta(microseconds=patience_ns // 1000))
             self._by_awaited[key] = until + _STEP_TIME
         return self._by_awaited[key]
 

@@ -18,6 +18,7 @@ from pyswarm.common.types import (
     TaskEvent,
     TaskState,
     TaskStatus,
+    UpdateStatus,
 )
 from pyswarm.common.types.failures import Failure
 from pyswarm.common.types.service import SECOND_NS, ReplicatedMode, ServiceMode, ServiceStop
@@ -115,6 +116,8 @@ def test_a_wait_for_another_service_is_excused_only_while_that_service_is() -> N
     assert (slow.problems, slow.conditions) == ((), {"starting": ("db", "web")})
     assert titles(status_of(*crashing(db), web, waiting)) == {"Service db is in a crash loop": ("web",)}
     assert [*titles(status_of(db, running(db), web, waiting))] == ["Service web waits for another service"]
+    updating = replace(db, update_status=UpdateStatus(state="updating"))
+    assert [status_of(updating, running(db, age_s=s), web, waiting).healthy for s in (500, 700)] == [True, False]
 
 
 def test_a_service_has_finished_only_if_no_client_expects_it() -> None:
