@@ -80,9 +80,9 @@ class ContainerSteps:
                     # a second time.
                     await self.unless_ended(self._context.journal.durable(mark), is_unstarted=True)
             case StepKind.PREPARE:
-                await self._recreate_if_pruned(self._prepare())
+                await self._unless_engine_ends(self._recreate_if_pruned(self._prepare()))
             case StepKind.START:
-                await self._recreate_if_pruned(self._start())
+                await self._unless_engine_ends(self._recreate_if_pruned(self._start()))
             case StepKind.STOP:
                 await self._stop()
             case StepKind.EVICT:
@@ -112,6 +112,18 @@ class ContainerSteps:
         finally:
             working.cancel()
             await asyncio.gather(working, return_exceptions=True)
+
+    async def _unless_engine_ends(self, work: Awaitable[None]) -> None:
+        """Awaits the pull, creation or start for the task. If that fails and the engine no longer answers, it
+        raises EngineUnavailable, so that the step is tried again.
+        """
+        try:
+            await work
+        except EngineError as exc:
+            # An engine that shuts down fails the requests that are under way with ordinary errors.
+            if not exc.retryable:
+                await self._observer.inspect()
+            raise
 
     async def _recreate_if_pruned(self, work: Awaitable[None]) -> None:
         """Awaits the creation or start of the task's container. If the container or one of its networks turns out
@@ -188,9 +200,6 @@ class ContainerSteps:
             except (EngineUnavailable, NoSuchContainer, NoSuchNetwork):
                 raise
             except EngineError as exc:
-                # An engine that shuts down fails the starts that are under way. Then this call raises
-                # EngineUnavailable, and the start is tried again.
-                await self._observer.inspect()
                 raise EngineError(f"starting container failed: {exc}", ErrorCause.START_FAILED) from exc
             finally:
                 self.is_starting = False

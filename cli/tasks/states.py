@@ -170,6 +170,13 @@ def waits_for(task: Task) -> str:
     return extras_of(task).get("WaitingFor", "")
 
 
+def is_stranded(task: Task) -> bool:
+    """Returns whether the task finds no node for a reason other than its service's new version, such as a host
+    that is down.
+    """
+    return extras_of(task).get("IsStranded", False)
+
+
 def obstacle_of(task: Task) -> str:
     """Returns why the task does not run: its error, or else what it waits for. The result is empty if there is
     neither.

@@ -3,7 +3,8 @@
 A slot is one replica of a service. It is *filled* if one of its tasks with the current spec serves (runs and is
 healthy), or has completed and need not run again. A service is up if:
 
-1. as many slots are filled as the service wants,
+1. as many slots are filled as the service wants, apart from *stranded* slots, which wait for a node because a
+   host is away; at least one slot must be filled,
 2. no update or rollback is under way, and
 3. the serving tasks have run for long enough to count as stable.
 
@@ -63,6 +64,7 @@ class ServiceSlots(NamedTuple):
     is_updating: bool
     #: Whether tasks of an earlier spec are still wanted. Only a strict caller has to say so.
     has_outdated_tasks: bool = False
+    stranded: Set[Hashable] = frozenset()
 
     @property
     def filled(self) -> int:
@@ -72,6 +74,11 @@ class ServiceSlots(NamedTuple):
         return len({*self.completed, *(task.slot for task in self.serving)})
 
 
+def needed_slots(wanted: int, stranded: int) -> int:
+    """Returns how many of a service's ``wanted`` slots must be filled while ``stranded`` slots wait for a node."""
+    return max(wanted - stranded, min(wanted, 1))
+
+
 def readiness_of(slots: ServiceSlots, stable_s: float, *, strict: bool) -> Readiness:
     """Returns ``INCOMPLETE`` while a service has fewer running or completed replicas than it wants, ``VERIFYING``
     while too few of them have run for ``stable_s`` or an update is under way, and otherwise ``UP``.
@@ -79,15 +86,13 @@ def readiness_of(slots: ServiceSlots, stable_s: float, *, strict: bool) -> Readi
     With ``strict``, the result is also ``INCOMPLETE`` while tasks with an earlier spec or surplus tasks remain,
     and every running task must have run for ``stable_s``.
     """
-    if slots.filled < slots.wanted:
+    needed = needed_slots(slots.wanted, len(slots.stranded - {task.slot for task in slots.serving}))
+    if slots.filled < needed:
         return Readiness.INCOMPLETE
     if strict and (slots.has_outdated_tasks or len(slots.serving) > slots.wanted):
         return Readiness.INCOMPLETE
     stable = [task for task in slots.serving if task.running_s >= stable_s]
-    if strict:
-        is_stable = len(stable) == len(slots.serving)
-    else:
-        is_stable = slots._replace(serving=stable).filled >= slots.wanted
+    is_stable = len(stable) == len(slots.serving) if strict else slots._replace(serving=stable).filled >= needed
     return Readiness.UP if is_stable and not slots.is_updating else Readiness.VERIFYING
 
 

@@ -284,8 +284,7 @@ class Task(Object, frozen=True):
     stop_cause: DecisionCause | None = msgspec.field(default=None, name="NotedStopCause")
     #: Whether an update goes on while no node can take the task, because the slot's old task is no better off.
     may_lack_node: Annotated[bool, Since(10)] = False
-    #: Whether the slot's old task has completed, or there was none. Like the field above, it is set only during an
-    #: update.
+    #: Whether the slot's old task has completed, or there was none. It is set only during an update.
     may_complete: Annotated[bool, Since(10)] = False
     #: For each mount with a known database's data on which the task's node has reported, by the mount's source:
     #: whether the data is on a file server.
@@ -353,6 +352,11 @@ class Task(Object, frozen=True):
     def lacks_node(self) -> bool:
         """Whether the scheduler has tried to place the task, and has found no suitable node."""
         return not self.is_placed and TaskCause.NO_SUITABLE_NODE in self.status.causes
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether the task is to run and finds no node, for a reason other than its service's new version."""
+        return self.may_lack_node and self.is_wanted and self.lacks_node
 
     @property
     def slot_key(self) -> int | str:

@@ -337,6 +337,8 @@ def _explanation(obj: Task) -> Json:
     ):
         if text:
             view[name] = text
+    if obj.is_stranded:
+        view["IsStranded"] = True
     if obj.history:
         view["History"] = [plain(msgspec.structs.replace(event, cause=None)) for event in obj.history]
     if obj.past_failures:

@@ -84,6 +84,7 @@ import of_takeover
 import of_transport_options
 import of_trash
 import of_undelete
+import of_update_order
 import of_updates
 import of_users
 import of_wireguard
@@ -163,6 +164,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_recovery_order.MUTANTS,
     *of_project_images.MUTANTS,
     *of_start_waits.MUTANTS,
+    *of_update_order.MUTANTS,
     *of_api_parity.MUTANTS,
     *of_undelete.MUTANTS,
     *of_stray_keys.MUTANTS,

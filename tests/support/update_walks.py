@@ -7,7 +7,16 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from pyswarm.common.types import SECOND_NS, NodeAvailability, Resources, Task, TaskState, UpdateConfig
+from pyswarm.common.types import (
+    SECOND_NS,
+    Dependency,
+    NodeAvailability,
+    Resources,
+    ServiceExtras,
+    Task,
+    TaskState,
+    UpdateConfig,
+)
 from pyswarm.common.types.service import Placement, ResourceRequirements
 from support.swarm import Swarm
 from support.user import User
@@ -19,9 +28,12 @@ _STEP_S = 0.1
 class UpdateWalk:
     """One update of the service ``web`` from the image ``v1`` to ``v2``. Hosts leave before or during the update,
     and the remaining hosts may have no room for the replicas of these hosts.
+
+    With ``has_dependency``, ``web`` depends on the service ``db``, which gets its ``v2`` a moment earlier,
+    and the leader changes during the updates.
     """
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, has_dependency: bool = False) -> None:
         self.random = random.Random(seed)
         self.swarm = Swarm()
         self.user = User(self.swarm)
@@ -39,12 +51,18 @@ class UpdateWalk:
             self.spec["placement"] = Placement(max_replicas=1)
         elif limit == "memory":
             self.spec["resources"] = ResourceRequirements(reservations=Resources(memory_bytes=_GIB))
+        self.db_replicas = self.random.randint(1, 2) if has_dependency else 0
+        if has_dependency:
+            condition = self.random.choice(["started", "healthy"])
+            self.spec["pyswarm"] = ServiceExtras(depends_on=(Dependency(service="db", condition=condition),))
         #: The slots whose host has left during the update.
         self.displaced: set[int] = set()
 
     async def start(self) -> None:
         """Starts the swarm and the old version, and may take a host away."""
         await self.swarm.start(self.hosts, Resources(nano_cpus=SECOND_NS, memory_bytes=_GIB))
+        if self.db_replicas:
+            await self.user.create("db", self.db_replicas, "v1")
         await self.user.create("web", image="v1", **self.spec)
         await self.swarm.clock.advance(1)
         if self.random.random() < 0.7:
@@ -55,7 +73,13 @@ class UpdateWalk:
 
     async def run(self, *properties: Callable[["UpdateWalk"], None], duration_s: float = 12.0) -> None:
         """Updates the service, may take another host away meanwhile, and checks the properties all along."""
+        if self.db_replicas:
+            await self.user.update("db", image="v2", replicas=self.db_replicas)
         await self.user.update("web", image="v2", **self.spec)
+        if self.db_replicas:
+            await self.watch(*properties, duration_s=self.random.uniform(0, 3))
+            await self.swarm.depose()
+            self.swarm.lead()
         loss_step = self.random.randrange(50)
         if loss_step < 30:
             await self.watch(*properties, duration_s=loss_step * _STEP_S)

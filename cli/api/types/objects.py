@@ -169,6 +169,7 @@ class TaskExtras(TypedDict, total=False):
     StopReason: str
     StopCause: str
     WaitingFor: str
+    IsStranded: bool
     History: list[TaskEvent]
     #: The ID, node and status of the failed task that this task follows.
     PastFailure: Task

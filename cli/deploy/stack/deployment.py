@@ -35,8 +35,6 @@ if TYPE_CHECKING:
     from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 
 _REPORT_S, _POLL_S = 10.0, 0.05
-#: How long an update may take to get its status. An update that replaces no task gets none.
-_BEGIN_S = 1.0
 
 #: Makes the request for a service from its spec in the stack, and from its present spec if the service exists.
 RequestOf = Callable[["ServiceSpec", "ServiceSpec | None"], ServiceRequest]
@@ -330,9 +328,7 @@ class StackDeployer:
         return spec
 
     def _release(self, spec: ServiceSpec) -> None:
-        """Gives a service a spec that frees what another service takes over, and waits until the cluster has begun
-        that update, as its beginning changes the service's version.
-        """
+        """Gives a service a spec that frees what another service takes over."""
         name = spec["Name"]
         present = self.services[name]
         path, version = f"/services/{quote(present['ID'])}/update", str(present["Version"]["Index"])
@@ -340,10 +336,7 @@ class StackDeployer:
             self._client.post(path, spec, version=version, registryAuthFrom="spec", resolveImage="0")
         except DaemonError as exc:
             raise failed(f"failed to update service {name}", exc) from exc
-        for _ in rounds(_POLL_S, _BEGIN_S):
-            self.services[name] = self._client.one("services", present["ID"])
-            if self.services[name].get("UpdateStatus"):
-                return
+        self.services[name] = self._client.one("services", present["ID"])
 
     def _put_service(self, spec: ServiceSpec, request_of: RequestOf) -> str:
         """Creates the service, or updates it if it exists, and returns its id."""

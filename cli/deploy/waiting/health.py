@@ -47,6 +47,7 @@ from pyswarm.cli.tasks.states import (
     is_running,
     is_starting,
     is_stopped,
+    is_stranded,
     is_wanted,
     name_of,
     obstacle_of,
@@ -329,6 +330,7 @@ class _ServiceHealth:
             completed=completed,
             is_updating=_update_of(service).get("State") in ("updating", "rollback_started"),
             has_outdated_tasks=bool(outdated),
+            stranded={slot_of(task) for task in live if is_stranded(task) and not job},
         )
         if job or (completed and not serving):
             count = f"{slots.filled}/{slots.wanted} completed"
@@ -347,8 +349,10 @@ class _ServiceHealth:
         if readiness is Readiness.VERIFYING:
             return ServiceProgress(self._moving_phase, f"{count}, verifying")
         waiting = [task for task in live if task not in serving]
-        progress = self._incomplete_progress(service, waiting, count, is_updating=slots.is_updating)
         is_served = job or bool(serving) or any(map(is_running, outdated))
+        if is_served and not job:
+            waiting = [task for task in waiting if not is_stranded(task)]
+        progress = self._incomplete_progress(service, waiting, count, is_updating=slots.is_updating)
         return progress._replace(is_down=not is_served and any(map(has_process, waiting)))
 
     def _incomplete_progress(

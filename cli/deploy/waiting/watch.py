@@ -26,6 +26,7 @@ from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.shared.pacing import pause_for_many_tasks, rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
+from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
 from pyswarm.cli.tasks.states import awaits_port, is_live, is_overdue, is_stopped
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
 from pyswarm.common.causes import TaskCause
@@ -85,6 +86,7 @@ def wait_until_up(
             _show_progress(display, health, _unchanged(before, snapshot))
             late = [name for name, status in health.statuses.items() if status.phase is not Phase.UP]
             if not late:
+                warn_of_unplaced(task for name in names for task in snapshot.tasks_of(snapshot.services[name]))
                 break
             culprits, what = health.in_phase(Phase.FAILED), "failed"
             if not culprits and health.is_stuck(now):

@@ -21,6 +21,7 @@ from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
 from pyswarm.cli.tasks.canaries import awaits_promotion, has_canaries
 from pyswarm.cli.tasks.progress.tasks import ProgressView, ServiceSnapshot, view_of
+from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
 from pyswarm.cli.tasks.progress.update_outcome import UpdateOutcome
 from pyswarm.cli.tasks.states import (
     is_being_removed,
@@ -109,6 +110,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
             run = service["JobStatus"] = run or service["JobStatus"]
         view = view or view_of(service)
         if outcome.observe(service, done, display):
+            warn_of_unplaced(tasks)
             outcome.tell(False, display)
             break
         if awaits_promotion(service) and _have_all_started(service, tasks):
@@ -119,6 +121,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
             if done and now - since >= monitor_s and not (has_canaries(service) and tasks):
+                warn_of_unplaced(tasks)
                 outcome.tell(True, display)
                 break
             if service.get("JobStatus") is not None:

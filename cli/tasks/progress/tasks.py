@@ -14,6 +14,7 @@ from pyswarm.cli.tasks.states import (
     has_failed,
     is_complete,
     is_running,
+    is_stranded,
     is_wanted_running,
     name_of,
     obstacle_of,
@@ -22,6 +23,7 @@ from pyswarm.cli.tasks.states import (
     reason_to_stay_ended,
     state_of,
 )
+from pyswarm.common.services.readiness import needed_slots
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task, Version
@@ -116,7 +118,7 @@ class ReplicatedProgress:
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
         """Shows the progress, and returns whether exactly the wanted number of slots run or have ended for good
-        without an error.
+        without an error. Stranded slots are not waited for.
         """
         wanted = int(seen.service["Spec"]["Mode"]["Replicated"].get("Replicas", 1))
         current = _newest([t for t in seen.tasks if _may_count(t, seen)], _slot)
@@ -133,7 +135,8 @@ class ReplicatedProgress:
                 number = self._slots.setdefault(slot, len(self._slots) + 1)
                 if number <= wanted:
                     _show_task(f"{number}/{wanted}", current[slot], errors.get(slot, ""), lines)
-        return running == wanted
+        stranded = sum(map(is_stranded, current.values()))
+        return running == needed_slots(wanted, stranded)
 
     def failure(self, seen: ServiceSnapshot) -> str:
         """Returns an error message if the tasks of all slots that do not run have ended and are not restarted. The

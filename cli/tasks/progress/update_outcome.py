@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.causes import task_causes, update_facts
+from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.messages import add_advice, warn_last
+from pyswarm.cli.shared.messages import add_advice
 from pyswarm.cli.tasks.canaries import awaits_promotion, service_advice, wait_text
 from pyswarm.cli.tasks.progress.tasks import Lines
-from pyswarm.cli.tasks.states import has_failed, is_live, name_of, obstacle_of, one_line
-from pyswarm.common.causes import TaskCause, UpdateCause, UpdateFacts
+from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
+from pyswarm.cli.tasks.states import has_failed, name_of, one_line
+from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.services import update_messages as messages
-from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -37,7 +37,6 @@ class UpdateOutcome:
         self._end = ""
         self._failing = ""
         self._has_waited = False
-        self._has_unplaced = False
 
     def observe(self, service: Service, converged: bool, lines: Lines) -> bool:
         """Takes note of the service's update status, and shows its messages. Raises CliError if the update or its
@@ -71,8 +70,7 @@ class UpdateOutcome:
             if self._has_waited:
                 lines.set("update", message)
         self._failing = messages.failing_tasks(facts) if facts.failing else ""
-        self._has_unplaced = facts.unplaced > 0
-        return (state == "completed" or self._has_unplaced) and not converged
+        return (state == "completed" or facts.unplaced > 0) and not converged
 
     def tell(self, converged: bool, lines: Lines) -> None:
         """Shows how the update has ended. Raises CliError if the update was rolled back although the user had not
@@ -83,8 +81,6 @@ class UpdateOutcome:
             lines.set("verify", "Service is back at its previous spec" if undone else "Service converged")
         if self._end:
             lines.set("rollback", self._end)
-        if self._has_unplaced:
-            self._warn_of_unplaced()
         if undone:
             raise CliError(f"service update rolled back{self._explained(self._cause, self._rollback)}")
         if self._failing:
@@ -98,19 +94,8 @@ class UpdateOutcome:
         if self._failing:
             raise CliError(f"the canaries await promotion, but {self._failing}{self._reason(UpdateFacts())}")
         lines.set("verify", wait_text(service))
-        self._warn_of_unplaced()
+        warn_of_unplaced(self._client.listed("tasks", {"service": [self._service_id]}))
         add_advice(*service_advice(service["Spec"]["Name"]))
-
-    def _warn_of_unplaced(self) -> None:
-        """Has the command end by naming the replicas that still wait for a node, with the scheduler's reason."""
-        names: dict[str, list[str]] = {}
-        for task in self._client.listed("tasks", {"service": [self._service_id]}):
-            if is_live(task) and TaskCause.NO_SUITABLE_NODE in task_causes(task):
-                names.setdefault(one_line(obstacle_of(task)), []).append(name_of(task))
-        warn_last(
-            f"{abridged(sorted(waiting))} still {'waits' if len(waiting) == 1 else 'wait'} for a node: {reason}"
-            for reason, waiting in names.items()
-        )
 
     def _explained(self, message: str, facts: UpdateFacts) -> str:
         """Returns the manager's ``message`` with the failed task's error, before its note on what stays."""

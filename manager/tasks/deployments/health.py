@@ -115,7 +115,8 @@ def _slots_of(view: View, service: Service, now: datetime) -> ServiceSlots:
         wanted = wanted_global_slots({task.slot_key for task in tasks if task.is_wanted}, completed)
     else:
         wanted = service.spec.replicas
-    return ServiceSlots(wanted, serving, completed, is_updating=is_active(service))
+    stranded = {task.slot_key for task in tasks if task.is_stranded}
+    return ServiceSlots(wanted, serving, completed, is_updating=is_active(service), stranded=stranded)
 
 
 def _running_s(task: Task, now: datetime) -> float:

@@ -54,7 +54,6 @@ from pyswarm.manager.tasks.orchestrator.canaries import as_stable_task, for_slot
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
 from pyswarm.manager.tasks.orchestrator.old_settings import with_settings_for_pause
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
-from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.predecessors import with_facts_of_predecessor, without_excuse
 from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
 from pyswarm.manager.tasks.orchestrator.start_terms import (
@@ -314,8 +313,8 @@ def _with_start_terms(tx: Transaction, service: Service, task: Task) -> Task:
     if task.spec_version != service.spec_version:
         # The task has kept the old settings, so the attempts of the new release say nothing about it.
         earlier = [other for other in earlier if other.spec_version == task.spec_version]
-    if is_active(service) and tx.can_store(NEW_FORMAT):
-        task = with_facts_of_predecessor(task, earlier)
+    if tx.can_store(NEW_FORMAT):
+        task = with_facts_of_predecessor(service, task, earlier)
     task = replace(task, must_listen=must_listen(view, service, task, earlier))
     return replace(
         task,

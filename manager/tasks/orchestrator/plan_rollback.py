@@ -83,6 +83,11 @@ def is_in_rollback(service: Service) -> bool:
     return _state(service) in (ROLLBACK_STARTED, ROLLBACK_PAUSED)
 
 
+def has_gone_back(service: Service) -> bool:
+    """Returns whether the service's latest change is a rollback, which may be unfinished."""
+    return is_in_rollback(service) or _state(service) == ROLLBACK_COMPLETED
+
+
 def started(at: datetime, waits_for: str = "", cause: UpdateCause | None = None) -> UpdateStatus:
     """Returns the status of an update that begins at ``at``.
 

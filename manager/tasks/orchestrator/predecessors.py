@@ -4,22 +4,30 @@ old task may be deleted before the update asks. Pure.
 - The new task *may lack a node* if the old task had no node either, or required the same of a node. Then the new
   version is not the reason why the slot is empty. The task loses that excuse if the update stops a task for it.
 - The new task *may complete* if the old task has completed, or if there was none. Tasks that never ran do not
-  count, and neither do earlier attempts of the same version.
+  count, and neither do earlier attempts of the same version, or a failed run of what might have completed.
+- Outside an update, only the replacement of a task whose node has left may lack a node.
 """
 
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.types import Task, TaskState
+from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
+from pyswarm.manager.tasks.orchestrator import actions as act
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
+#: How soon a task of a service's first version must have failed, so that it is not taken for a server.
+_SHORT_RUN_S = 60.0
 
-def with_facts_of_predecessor(task: Task, earlier: Sequence[Task]) -> Task:
+
+def with_facts_of_predecessor(service: Service, task: Task, earlier: Sequence[Task]) -> Task:
     """Returns a new task with ``may_lack_node`` and ``may_complete``. ``earlier`` are the other tasks of its slot,
     the newest first.
     """
+    if not is_unfinished(service):
+        return replace(task, may_lack_node=task.reason in (act.NODE_DOWN, act.NODE_DRAINED, act.NODE_REMOVED))
     if not earlier:
         return replace(task, may_lack_node=True, may_complete=True)
     old = [other for other in earlier if other.spec_version != task.spec_version]
@@ -27,8 +35,18 @@ def with_facts_of_predecessor(task: Task, earlier: Sequence[Task]) -> Task:
     return replace(
         task,
         may_lack_node=_has_same_chances(task, old) if old else earlier[0].may_lack_node,
-        may_complete=earlier[0].may_complete if ran is None else ran.status.state is TaskState.COMPLETE,
+        may_complete=earlier[0].may_complete if ran is None else _was_meant_to_end(ran),
     )
+
+
+def _was_meant_to_end(task: Task) -> bool:
+    """Returns whether a task has completed, or has failed where its exit with 0 would have been accepted."""
+    status = task.status
+    if status.state is not TaskState.FAILED:
+        return status.state is TaskState.COMPLETE
+    since, ended = status.running_since, status.ended_at
+    was_short = since is None or ended is None or (ended - since).total_seconds() < _SHORT_RUN_S
+    return task.may_complete or (task.spec_version == 0 and was_short)
 
 
 def _has_same_chances(task: Task, old: Sequence[Task]) -> bool:

@@ -7,11 +7,15 @@
   task that has failed or was lost.
 - A service's rollback waits only for dependencies that are going back too. That wait, and the wait in a rollback
   of a whole project, ends after the service's progress deadline.
+- If the dependency's update fails and is rolled back, an update that waits is rolled back too, and a job goes on
+  waiting.
+- A service does not wait for a dependency that needs its fixed address or its host port.
 """
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
+from pyswarm.common.causes import Caused, UpdateCause
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import SECOND_NS, Dependency, NodeAvailability, Service, Task
 from pyswarm.common.types.deployment import DeploymentState
@@ -21,22 +25,48 @@ from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.drain import START_TIMEOUT_S
 from pyswarm.manager.tasks.orchestrator.features.dependencies import describe_unmet, extra_wait_end
+from pyswarm.manager.tasks.orchestrator.features.exchanges import hands_over
 from pyswarm.manager.tasks.orchestrator.gates import is_gated
 
 
-def waits_for_changes(view: View, service: Service, now: datetime) -> str:
+def waits_for_changes(view: View, service: Service, now: datetime) -> str | Caused[UpdateCause]:
     """Returns a text such as ``waiting for db to be updated``, or an empty string if the service waits for no
     changing dependency.
     """
+    run = service.job_status if service.schedule is None and is_gated(service) else None
+    if run is not None and (name := _failed_dependency(view, service, run.last_execution)):
+        return f"waiting for {name}, whose update was rolled back"
     missing = []
     for dependency, needed in _changing_dependencies(view, service, now):
         if rollback.is_halted(needed):
-            missing.append(f"{dependency.service}, whose update is paused")
-        elif _has_outdated_task(view, needed):
+            return Caused(
+                f"waiting for {dependency.service}, whose update is paused", UpdateCause.AWAITS_PAUSED_UPDATE
+            )
+        if _has_outdated_task(view, needed):
             missing.append(f"{dependency.service} to be updated")
         elif text := describe_unmet(dependency, needed, _new_tasks(view, needed), now):
             missing.append(text)
     return f"waiting for {', '.join(missing)}" if missing else ""
+
+
+def awaited_in_vain(view: View, service: Service) -> str:
+    """Returns the name of a dependency whose update was rolled back while the service's update waited, or an empty
+    string.
+    """
+    begun = rollback.started_at(service)
+    return _failed_dependency(view, service, begun) if begun is not None and rollback.waited_for(service) else ""
+
+
+def _failed_dependency(view: View, service: Service, since: datetime) -> str:
+    """Returns the name of a dependency that has been rolled back automatically since then, or an empty string."""
+    for dependency in service.spec.pyswarm.depends_on:
+        needed = find_dependency(view, service.spec, dependency.service)
+        # Of all changes, only an automatic rollback leaves no previous spec.
+        if needed is None or needed.previous_spec is not None or not rollback.has_gone_back(needed):
+            continue
+        if (begun := rollback.started_at(needed)) is not None and begun >= since:
+            return dependency.service
+    return ""
 
 
 def wait_ends(view: View, service: Service, now: datetime) -> Iterator[datetime]:
@@ -59,6 +89,8 @@ def _changing_dependencies(view: View, service: Service, now: datetime) -> Itera
         if needed is None or dependency.service == owner or not _is_changing(view, needed):
             continue
         if rollback.is_going_back(service) and not rollback.is_going_back(needed):
+            continue
+        if hands_over(view, service, needed):
             continue
         if (end := _rollback_wait_end(view, service)) is None or now < end:
             yield dependency, needed

@@ -4,9 +4,9 @@ The first of these planners that has something to change makes the whole plan. T
 again, and then the next planners get their turn.
 
 1. ``sidecar.py`` replaces the tasks of a sidecar whose owner's task is gone.
-2. ``version_order.py`` rolls the service back if a dependency has gone back to its earlier secrets.
+2. ``version_order.py`` and ``changed_dependencies.py`` roll the service back if a dependency has gone back.
 3. ``recovery_order.py`` renews the tasks of a service that a recovery has gated.
-4. ``exchanged_addresses.py`` stops a task whose fixed address another service waits for.
+4. ``exchanges.py`` stops a task whose fixed address or host port another service waits for.
 5. ``stopped.py`` stops the tasks of a stopped service.
 6. ``dependencies.py`` opens the gate of a service whose dependencies are met.
 7. ``domain_port.py`` gives the running tasks the port to which the HTTPS proxy sends requests.
@@ -31,7 +31,7 @@ from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.features import changed_dependencies, dependencies
 from pyswarm.manager.tasks.orchestrator.features.canary_slots import has_stranded_canary, plan_canary_slots
 from pyswarm.manager.tasks.orchestrator.features.domain_port import plan_domain_port
-from pyswarm.manager.tasks.orchestrator.features.exchanged_addresses import address_release_steps
+from pyswarm.manager.tasks.orchestrator.features.exchanges import release_steps
 from pyswarm.manager.tasks.orchestrator.features.recovery_order import renewal_steps, waits_for_recovery
 from pyswarm.manager.tasks.orchestrator.features.sidecar import owner_names, plan_sidecar
 from pyswarm.manager.tasks.orchestrator.features.stopped import plan_stopped
@@ -53,12 +53,13 @@ def plan_from_other_services(view: View, service: Service, tasks: Sequence[Task]
         owner_tasks = [task for owner in of_stack for task in view.tasks.by_service(owner.id)]
         if steps := plan_sidecar(service, tasks, owner_tasks):
             return Plan(steps)
-    if dependency := dependency_gone_back(view, service, now):
+    dependency = dependency_gone_back(view, service, now) or changed_dependencies.awaited_in_vain(view, service)
+    if dependency:
         facts = UpdateFacts(UpdateCause.DEPENDENCY_WENT_BACK, f"its dependency {dependency} went back")
         return Plan((Step(service, (act.RollBack(facts),)),))
     if waits_after_recovery(service) and (renewals := renewal_steps(view, service, now)):
         return Plan(tuple(renewals))
-    if releases := address_release_steps(view, service, tasks):
+    if releases := release_steps(view, service, tasks):
         return Plan(releases, now.timestamp())
     return None
 

@@ -12,7 +12,7 @@ from support.fake_engine import BlockedEngine, FakeEngine
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.agent import DATABASE
-from pyswarm.agent.engine import EngineUnavailable
+from pyswarm.agent.engine import EngineError, EngineUnavailable
 from pyswarm.agent.host.engine_monitor import AUDIT_S, DESCRIBE_S, ENGINE_TIMEOUT_S
 from pyswarm.agent.network.dataplane import local
 from pyswarm.agent.tasks.db import Change, PutTask, TaskDB, TaskRecord
@@ -40,6 +40,30 @@ async def test_states_are_kept_while_the_engine_is_away(tmp_path: Path) -> None:
         assert b.err(ending) == "task: non-zero exit (4)"
         assert b.state(running) is S.RUNNING
         assert b.engine.count("start") == starts + 1
+
+
+class EndingEngine(FakeEngine):
+    """A fake engine that shuts down during the first call named ``last_call``, and fails that call."""
+
+    last_call = ""
+
+    async def _asked(self, call: str, about: str = "") -> None:
+        await super()._asked(call, about)
+        if call == self.last_call:
+            self.last_call = ""
+            self.go_down()
+            raise EngineError("context canceled")
+
+
+@pytest.mark.parametrize("call", ["image", "create", "start"])
+async def test_a_step_that_the_end_of_the_engine_cuts_short_is_tried_again(tmp_path: Path, call: str) -> None:
+    task, engine = a_task(NODE), EndingEngine()
+    engine.last_call = call
+    async with bench(tmp_path, engine=engine, assigned=[task]) as b:
+        await until(lambda: not engine.up, "the engine's end")
+        await b.clock.advance(60)
+        engine.come_back()
+        await b.reaches(task, S.RUNNING)
 
 
 async def test_a_host_renamed_and_an_engine_reloaded_are_described_again(tmp_path: Path) -> None:

@@ -54,6 +54,14 @@ async def test_a_version_that_fits_nowhere_stops_no_task() -> None:
     await user.swarm.stop()
 
 
+async def test_a_version_that_fits_nowhere_does_not_count_as_stranded() -> None:
+    user = await started("v1", replicas=2)
+    await user.update("web", image="v2", replicas=2, placement=Placement(constraints=("node.labels.gpu==yes",)))
+    await user.swarm.clock.advance(30)
+    assert [task.is_stranded for task in user.wanted("web") if task.lacks_node] == [False]
+    await user.swarm.stop()
+
+
 @pytest.mark.parametrize(
     ("old_image", "condition", "has_port", "state"),
     [
@@ -87,4 +95,22 @@ async def test_a_start_that_the_engine_cuts_short_is_tried_again_and_pauses_noth
     await user.swarm.clock.advance(20)
     assert user.status("web") == ("completed", "update completed")
     assert [(task.status.state, task.restarts) for task in user.wanted("web")] == [(TaskState.RUNNING, 0)]
+    await user.swarm.stop()
+
+
+@pytest.mark.parametrize("condition", ["none", "on-failure"])
+@pytest.mark.parametrize(
+    ("images", "state"),
+    [(["once", "crash"], "completed"), (["crash"], "completed"), (["server", "crash"], "paused")],
+)
+async def test_the_corrected_release_of_a_failed_migration_completes(
+    images: list[str], state: str, condition: str
+) -> None:
+    policy = RestartPolicy(condition=condition)
+    user = await started(images[0], restart_policy=policy)
+    for image in (*images[1:], "once"):
+        await user.swarm.clock.advance(90)
+        await user.update("web", image=image, restart_policy=policy)
+    await user.swarm.clock.advance(90)
+    assert user.status("web")[0] == state
     await user.swarm.stop()

@@ -172,6 +172,14 @@ def test_a_pending_task_is_stuck_only_when_nothing_else_moves() -> None:
     assert (health.is_stuck(at(70)), health.is_stuck(at(76))) == (False, True)
 
 
+@pytest.mark.parametrize(("replicas", "expected"), [(1, Phase.BLOCKED), (2, Phase.UP)])
+def test_a_stranded_replica_is_excused_only_while_another_replica_runs(replicas: int, expected: Phase) -> None:
+    stranded = task("web", "pending", 1, Err="no suitable node") | {"Slot": 2, "Pyswarm": {"IsStranded": True}}
+    tasks = [stranded, task("web", "running")][:replicas]
+    spec = {"Mode": {"Replicated": {"Replicas": replicas}}}
+    assert phase(ProjectHealth(["web"], snapshot(*tasks), START), 1, *tasks, Spec=spec) is expected
+
+
 def test_a_pending_task_is_not_stuck_for_the_time_without_a_leader() -> None:
     health, pending = ProjectHealth(["web"], snapshot(), START), task("web", "pending", Err="no suitable node")
     health.note_outage(20)
