@@ -22,6 +22,7 @@ from pyswarm.common.types.deployment import DeploymentState
 from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
+from pyswarm.manager.tasks.orchestrator.actions import is_given_up
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.drain import START_TIMEOUT_S
 from pyswarm.manager.tasks.orchestrator.features.dependencies import describe_unmet, extra_wait_end
@@ -80,8 +81,6 @@ def _changing_dependencies(view: View, service: Service, now: datetime) -> Itera
     """Yields the changing dependencies for which the service has to wait, each with the service that it names."""
     if not service.spec.pyswarm.depends_on or service.schedule is not None or rollback.is_halted(service):
         return
-    if not (is_gated(service) or _is_changing(view, service)):
-        return
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
     owner = service.spec.task_template.pyswarm.network_service
     for dependency in service.spec.pyswarm.depends_on:
@@ -102,7 +101,14 @@ def _is_changing(view: View, service: Service) -> bool:
     if service.update_status is not None:
         return rollback.is_unfinished(service)
     # An update has no status until it was planned once.
-    return _has_outdated_task(view, service)
+    return _has_outdated_task(view, service) or _has_outdated_run(view, service)
+
+
+def _has_outdated_run(view: View, service: Service) -> bool:
+    """Returns whether a replica has ended with an earlier spec, and was not restarted."""
+    tasks = sorted(view.tasks.by_service(service.id), key=lambda task: task.created_at)
+    newest = {task.slot: task for task in tasks if task.slot}.values()
+    return any(is_given_up(task) and not is_clean(service, task, view.nodes.get(task.node_id)) for task in newest)
 
 
 def _has_outdated_task(view: View, service: Service) -> bool:

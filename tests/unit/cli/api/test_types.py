@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pyswarm.cli.api.types import objects, specs
 from pyswarm.cli.specs.lists import OPTIONS
 from pyswarm.common import types as stored
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import version_id
@@ -128,6 +129,9 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield from ((objects.Service, view) for view in services())
     yield from ((objects.Node, view) for view in nodes())
     yield objects.Task, service_views.task(filled(stored.Task), {"x": network})
+    unplaced = stored.TaskStatus().with_err("x", TaskCause.NO_SUITABLE_NODE)
+    stranded = filled(stored.Task, node_id="", desired_state=stored.TaskState.RUNNING, status=unplaced)
+    yield objects.Task, service_views.task(stranded, {"x": network})
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
     yield objects.SwarmInfo, swarm_info()
     yield objects.Network, views.network(network, {}, [])

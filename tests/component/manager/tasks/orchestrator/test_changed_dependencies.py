@@ -8,7 +8,16 @@ from support.update_walks import UpdateWalk
 from support.user import User
 
 from pyswarm.common.causes import UpdateCause
-from pyswarm.common.types import SECOND_NS, Dependency, EndpointSpec, PortConfig, ServiceExtras, ServiceMode, Task
+from pyswarm.common.types import (
+    SECOND_NS,
+    Dependency,
+    EndpointSpec,
+    PortConfig,
+    RestartPolicy,
+    ServiceExtras,
+    ServiceMode,
+    Task,
+)
 from pyswarm.common.types.service import Placement, ReplicatedJob
 from pyswarm.common.types.task import MADE_BY_UPDATE
 
@@ -67,6 +76,24 @@ async def test_a_job_waits_for_the_new_task_of_its_dependency(swarm: Swarm, user
         await swarm.clock.advance(0.25)
     await swarm.clock.advance(5)
     assert serving(user, "web") == ["v2"]
+
+
+async def test_a_service_that_has_ended_waits_too(swarm: Swarm, user: User) -> None:
+    spec: dict[str, Any] = {
+        "image": "once",
+        "pyswarm": AFTER_DB,
+        "restart_policy": RestartPolicy(condition="none"),
+    }
+    await user.create("db", image="v1")
+    await user.create("migrate", **spec)
+    await swarm.clock.advance(10)
+    swarm.agents.start_s = 5
+    await user.update("db", image="v2")
+    await user.update("migrate", force_update=1, **spec)
+    await swarm.clock.advance(3)
+    assert user.wanted("migrate") == []
+    await swarm.clock.advance(20)
+    assert user.status("migrate")[0] == "completed"
 
 
 async def test_an_update_waits_while_that_of_its_dependency_is_paused(swarm: Swarm, user: User) -> None:
