@@ -314,7 +314,7 @@ def _with_start_terms(tx: Transaction, service: Service, task: Task) -> Task:
         # The task has kept the old settings, so the attempts of the new release say nothing about it.
         earlier = [other for other in earlier if other.spec_version == task.spec_version]
     if tx.can_store(NEW_FORMAT):
-        task = with_facts_of_predecessor(service, task, earlier)
+        task = with_facts_of_predecessor(view, service, task, earlier)
     task = replace(task, must_listen=must_listen(view, service, task, earlier))
     return replace(
         task,

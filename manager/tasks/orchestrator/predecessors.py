@@ -12,9 +12,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.types import NodeAvailability, NodeState, Service, Task, TaskState
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
-from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
@@ -22,12 +22,12 @@ from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 _SHORT_RUN_S = 60.0
 
 
-def with_facts_of_predecessor(service: Service, task: Task, earlier: Sequence[Task]) -> Task:
+def with_facts_of_predecessor(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> Task:
     """Returns a new task with ``may_lack_node`` and ``may_complete``. ``earlier`` are the other tasks of its slot,
     the newest first.
     """
     if not is_unfinished(service):
-        return replace(task, may_lack_node=task.reason in (act.NODE_DOWN, act.NODE_DRAINED, act.NODE_REMOVED))
+        return replace(task, may_lack_node=bool(earlier) and _has_lost_node(view, earlier[0]))
     if not earlier:
         return replace(task, may_lack_node=True, may_complete=True)
     old = [other for other in earlier if other.spec_version != task.spec_version]
@@ -37,6 +37,14 @@ def with_facts_of_predecessor(service: Service, task: Task, earlier: Sequence[Ta
         may_lack_node=_has_same_chances(task, old) if old else earlier[0].may_lack_node,
         may_complete=earlier[0].may_complete if ran is None else _was_meant_to_end(ran),
     )
+
+
+def _has_lost_node(view: View, task: Task) -> bool:
+    """Returns whether the node of a replica's task is down, drained or removed."""
+    if not task.is_placed or task.desired_state is TaskState.REMOVE:
+        return False
+    node = view.nodes.get(task.node_id)
+    return node is None or node.status.state is NodeState.DOWN or node.spec.availability is NodeAvailability.DRAIN
 
 
 def _was_meant_to_end(task: Task) -> bool:

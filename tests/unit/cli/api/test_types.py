@@ -129,7 +129,7 @@ def shown() -> Iterator[tuple[type, views.Json]]:
     yield from ((objects.Service, view) for view in services())
     yield from ((objects.Node, view) for view in nodes())
     yield objects.Task, service_views.task(filled(stored.Task), {"x": network})
-    unplaced = stored.TaskStatus().with_err("x", TaskCause.NO_SUITABLE_NODE)
+    unplaced = stored.TaskStatus().with_error("x", TaskCause.NO_SUITABLE_NODE)
     stranded = filled(stored.Task, node_id="", desired_state=stored.TaskState.RUNNING, status=unplaced)
     yield objects.Task, service_views.task(stranded, {"x": network})
     yield objects.Swarm, views.swarm(filled(stored.Cluster), {})
