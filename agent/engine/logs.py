@@ -20,6 +20,7 @@ from pyswarm.common.docker.log_frames import (
     HEADER_BYTES,
     MAX_TEXT_BYTES,
     PART_BYTES,
+    PIECE_BYTES,
     STDERR,
     STDOUT,
     SYSTEM,
@@ -68,11 +69,11 @@ class EngineLogs:
         )
         path = f"{self._client.base_url}/containers/{quote(name, safe='')}/logs"
         try:
-            async with self._open().get(path, params=params, timeout=timeout) as reply:
+            async with self._open().get(path, params=params, timeout=timeout, read_bufsize=PIECE_BYTES) as reply:
                 if reply.status != 200:
                     raise _refusal(name, reply.status, await reply.text())
                 parser = TtyLogParser() if query.tty else FramedLogParser()
-                async for data in reply.content.iter_any():
+                async for data in reply.content.iter_chunked(PIECE_BYTES):
                     if frames := parser.feed(data):
                         yield frames
                 if frames := parser.end():

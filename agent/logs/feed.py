@@ -78,6 +78,7 @@ class LogFeed:
                     running[key] = (subscription, owner.spawn(self._publish(stub, key, subscription), "publish"))
                 elif key in running:
                     running[key][0].order(order.tasks)
+                    running[key][0].add_credit(order.credit_bytes)
         finally:
             await owner.stop()
 

@@ -1,12 +1,13 @@
 """Serves this node's part of one ``service logs`` request: sends the logs of its tasks to the leader in one
 stream.
 
-Existing lines are sent in the order of their timestamps, then new lines as they come. The leader takes a message
-only when it has room. This node reads only a limited amount ahead, so a slow leader slows down the reading from
-the engine.
+Existing lines are sent in the order of their timestamps, then new lines as they come. This node sends lines only
+while it has credit, which the leader gives as the reader takes them. It reads only a limited amount ahead, so a
+slow reader slows down the reading from the engine.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, aclosing
@@ -15,7 +16,7 @@ from typing import Any
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import TaskLog
-from pyswarm.common.docker.log_frames import Cursor, lines
+from pyswarm.common.docker.log_frames import PIECE_BYTES, Cursor, lines
 from pyswarm.common.docker.log_merge import Chunk, Merge, joined
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -23,10 +24,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 
-#: The size up to which waiting chunks are combined into one message. A single larger chunk is sent alone.
-MESSAGE_BYTES = 128 * 1024
 #: How many chunks, of all tasks together, may wait for the leader. A chunk is what the engine gave at once.
-MAX_WAITING = 16
+MAX_WAITING = 4
 #: How many ended logs are remembered. An order that crosses a log's end must not begin that log again.
 MAX_ENDED = 1000
 
@@ -48,7 +47,15 @@ class Subscription:
         self._ended_ids: deque[str] = deque()
         self._pumps: TaskGroupOwner | None = None
         self._waiting: asyncio.Queue[Chunk | pb.LogEnd] = asyncio.Queue(MAX_WAITING)
+        # A leader of the previous release gives no credit.
+        self._credit_bytes = order.credit_bytes if order.HasField("credit_bytes") else math.inf
+        self._credited = asyncio.Event()
         self.order(order.tasks)
+
+    def add_credit(self, size_bytes: int) -> None:
+        """Allows this many more bytes of lines to be sent."""
+        self._credit_bytes += size_bytes
+        self._credited.set()
 
     def order(self, tasks: Any) -> None:
         """Adds the logs of these tasks to those that are sent for this ``service logs`` request. For a task that
@@ -138,7 +145,7 @@ class Subscription:
 
     async def _send_waiting(self, stream: Any) -> None:
         """Waits until log lines, or notices that a task's log has ended, are queued, and sends what is queued to
-        the leader, up to about ``MESSAGE_BYTES``.
+        the leader, up to about ``PIECE_BYTES``.
         """
         chunks: list[Chunk] = []
         size = 0
@@ -150,7 +157,7 @@ class Subscription:
             else:
                 self._ends.append(item)
                 self._ended_ids.append(item.task_id)
-            more = size < MESSAGE_BYTES and not self._waiting.empty()
+            more = size < PIECE_BYTES and not self._waiting.empty()
             item = self._waiting.get_nowait() if more else None
         await self._send(stream, joined(chunks))
         while len(self._ended_ids) > MAX_ENDED:
@@ -164,11 +171,15 @@ class Subscription:
         ``caught_up``, the last message says that all existing lines were sent.
         """
         while True:
+            while chunks and self._credit_bytes <= 0:
+                self._credited.clear()
+                await self._credited.wait()
             part: list[Chunk] = []
             size = 0
-            while chunks and (not part or size + len(chunks[0].frames) <= MESSAGE_BYTES):
+            while chunks and (not part or size + len(chunks[0].frames) <= PIECE_BYTES):
                 part.append(chunks.pop(0))
                 size += len(part[-1].frames)
+            self._credit_bytes -= size
             message = self._message(part, caught_up=caught_up and not chunks)
             if message is not None:
                 await stream.write(message)

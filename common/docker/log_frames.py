@@ -25,6 +25,8 @@ TIME_CHARS = 30
 PART_BYTES = 16 * 1024
 #: The limit of one frame's text. Details and custom log drivers add to the size of a part.
 MAX_TEXT_BYTES = 1024 * 1024
+#: How much of a log is read and passed on at a time. Each reader that stalls holds a few such pieces on each host.
+PIECE_BYTES = 32 * 1024
 _HEADER = struct.Struct(">BxxxI")
 _SPACE = 0x20
 _Z = 0x5A

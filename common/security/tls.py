@@ -56,6 +56,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
 )
+#: For a stream whose reader may stall. gRPC would otherwise widen its window to megabytes, and buffer them all.
+_SMALL_WINDOW_OPTIONS = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 64 * 1024))
 SERVER_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.max_receive_message_length", MAX_REQUEST_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
@@ -225,14 +227,16 @@ class TLSIdentity:
             [(self.key_pem, self.cert_pem)], root_certificates=self.ca_pem, require_client_auth=True
         )
 
-    def channel(self, addr: str, expect: str = "manager") -> grpc.aio.Channel:
+    def channel(self, addr: str, expect: str = "manager", *, has_small_window: bool = False) -> grpc.aio.Channel:
         """Returns a gRPC channel with mutual TLS to ``ip:port``. ``expect`` is ``manager`` if any manager may
-        answer, or else the ID of the only node that may.
+        answer, or else the ID of the only node that may. With ``has_small_window``, the channel receives only
+        64 KiB ahead of a stream's reader.
         """
         cluster = self.cluster_id
         name = manager_name(cluster) if expect == "manager" else node_name(expect, cluster)
         credentials = grpc.ssl_channel_credentials(self.ca_pem, self.key_pem, self.cert_pem)
-        options = (*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", name))
+        window = _SMALL_WINDOW_OPTIONS if has_small_window else ()
+        options = (*CHANNEL_OPTIONS, *window, ("grpc.ssl_target_name_override", name))
         return grpc.aio.secure_channel(addr, credentials, options=options)
 
     def joining_context(self) -> ssl.SSLContext:

@@ -7,6 +7,7 @@ a break the leader is told these positions, so that no line is lost or repeated.
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import aclosing
+from functools import lru_cache
 
 from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, frame, lines
 from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PyswarmError
@@ -138,8 +139,8 @@ class LogStream:
         client has not asked for it. Also advances the remembered position in that log.
         """
         cursor = self._cursors.setdefault(chunk.task_id, Cursor())
-        context = {_NODE: chunk.node_id, _SERVICE: chunk.service_id, _TASK: chunk.task_id}
-        prefix = _details("", context) + b" "
+        origin = (chunk.node_id, chunk.service_id, chunk.task_id)
+        prefix = _details(b"", *origin)
         shown: list[bytes] = []
         try:
             for line in lines(chunk.frames):
@@ -150,7 +151,7 @@ class LogStream:
                 text = line.text
                 if self._details:
                     attributes, _, text = text.partition(b" ")
-                    head += _details(attributes.decode(errors="replace"), context) + b" " if attributes else prefix
+                    head += _details(attributes, *origin) if attributes else prefix
                 if self._unfinished or len(text) >= PART_BYTES:
                     shown.append(self._joined((chunk.task_id, line.stream), head, text))
                 else:
@@ -181,9 +182,11 @@ class LogStream:
         return text if self._tty else frame(stream, text)
 
 
-def _details(attributes: str, context: dict[str, str]) -> bytes:
-    """Returns a log line's ``attributes`` merged with ``context``, as comma-separated ``key=value`` pairs sorted
-    by key. ``context`` wins, so that a container cannot fake where a line comes from.
+@lru_cache(maxsize=256)
+def _details(attributes: bytes, node_id: str, service_id: str, task_id: str) -> bytes:
+    """Returns a log line's ``attributes`` merged with the IDs of its origin, as comma-separated ``key=value``
+    pairs sorted by key, and a space. The IDs win, so that a container cannot fake where a line comes from.
     """
-    pairs = dict(pair.partition("=")[::2] for pair in attributes.split(",") if pair) | context
-    return ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)).encode()
+    pairs = dict(pair.partition("=")[::2] for pair in attributes.decode(errors="replace").split(",") if pair)
+    pairs |= {_NODE: node_id, _SERVICE: service_id, _TASK: task_id}
+    return ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)).encode() + b" "

@@ -101,7 +101,10 @@ class BaseClient:
         """
         origin = origin_metadata()
         return messages_of(
-            self._identity, self._addrs[0], lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin)
+            self._identity,
+            self._addrs[0],
+            lambda c: logs_pb2_grpc.LogsStub(c).Read(request, metadata=origin),
+            has_small_window=True,
         )
 
     async def watch_events(

@@ -24,14 +24,19 @@ def control_calls(channel: grpc.aio.Channel) -> ServiceCalls:
 
 
 async def messages_of(
-    identity: TLSIdentity, addr: str, open_call: Callable[[grpc.aio.Channel], Any]
+    identity: TLSIdentity,
+    addr: str,
+    open_call: Callable[[grpc.aio.Channel], Any],
+    *,
+    has_small_window: bool = False,
 ) -> AsyncGenerator[Any, None]:
     """Opens a streaming call to the manager at ``addr`` with ``open_call``, and yields its messages. Raises the
     manager's error, or Unavailable when the connection breaks.
 
     Each stream has its own connection, so that no call has to wait behind a stream that is read slowly.
+    ``has_small_window`` is that of ``TLSIdentity.channel``.
     """
-    async with identity.channel(addr) as channel:
+    async with identity.channel(addr, has_small_window=has_small_window) as channel:
         call = open_call(channel)
         try:
             # A call and its iterator refer to each other. Unless the iterator is closed, a call that is left early

@@ -83,16 +83,18 @@ class ListenLogsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class LogOrder(_message.Message):
-    __slots__ = ("subscription_id", "close", "options", "tasks")
+    __slots__ = ("subscription_id", "close", "options", "tasks", "credit_bytes")
     SUBSCRIPTION_ID_FIELD_NUMBER: _ClassVar[int]
     CLOSE_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     TASKS_FIELD_NUMBER: _ClassVar[int]
+    CREDIT_BYTES_FIELD_NUMBER: _ClassVar[int]
     subscription_id: str
     close: bool
     options: LogOptions
     tasks: _containers.RepeatedCompositeFieldContainer[LogTask]
-    def __init__(self, subscription_id: _Optional[str] = ..., close: _Optional[bool] = ..., options: _Optional[_Union[LogOptions, _Mapping]] = ..., tasks: _Optional[_Iterable[_Union[LogTask, _Mapping]]] = ...) -> None: ...
+    credit_bytes: int
+    def __init__(self, subscription_id: _Optional[str] = ..., close: _Optional[bool] = ..., options: _Optional[_Union[LogOptions, _Mapping]] = ..., tasks: _Optional[_Iterable[_Union[LogTask, _Mapping]]] = ..., credit_bytes: _Optional[int] = ...) -> None: ...
 
 class LogTask(_message.Message):
     __slots__ = ("task_id", "container", "tty", "ended", "whole", "position")

@@ -22,7 +22,8 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 
 #: The most bytes of logs in one message of a node. Agents send only a fraction of this at once.
 MAX_MESSAGE_BYTES = 2 * 1024 * 1024
-#: A node's next message is taken only when less than this waits for the reader.
+#: A node's next message is taken only when less than this waits for the reader. It is also the node's credit,
+#: because gRPC would receive and buffer megabytes of the messages that are not taken.
 MAX_WAITING_BYTES = 64 * 1024
 MAX_FAILURE_CHARS = 300
 #: How many of the latest failures are kept. A followed log gets new tasks all the time, so its failures have no
@@ -101,6 +102,8 @@ class NodeFeed:
         self._notify = notify
         self._waiting: deque[Chunk | BacklogEnd] = deque()
         self._waiting_bytes = 0
+        #: The bytes that the reader has taken since the node was last given credit.
+        self._taken_bytes = 0
         self._room = asyncio.Event()
         self._stream = 0
         self._begun = False
@@ -152,24 +155,30 @@ class NodeFeed:
         """Returns the next request for logs to send to the node, or None if there is nothing to send.
 
         The first request, also after ``restart``, has the reader's options and all tasks whose logs are
-        unfinished. Later requests have the tasks that were added or have ended since. Nothing is sent while the
-        node's stream is broken, while the node is not waited for, or once its logs are complete or no longer
-        wanted.
+        unfinished. Later requests have the tasks that were added or have ended since, and credit for the lines
+        that the reader has taken. Nothing is sent while the node's stream is broken, while the node is not waited
+        for, or once its logs are complete or no longer wanted.
         """
         if self.state in (FeedState.ABSENT, FeedState.DONE, FeedState.BROKEN):
             return None
         order = pb.LogOrder(subscription_id=subscription_id)
         if not self._begun:
             order.options.CopyFrom(self._options)
+            order.credit_bytes = MAX_WAITING_BYTES - self._waiting_bytes
             told = [ordered for ordered in self.tasks.values() if not ordered.finished]
-        elif self._untold:
+        elif self._untold or self._is_credit_due:
+            order.credit_bytes = self._taken_bytes
             told = [self.tasks[i] for i in self._untold if i in self.tasks and not self.tasks[i].finished]
         else:
             return None
-        self._begun = True
+        self._begun, self._taken_bytes = True, 0
         self._untold.clear()
         order.tasks.extend(ordered.message() for ordered in told)
         return order
+
+    @property
+    def _is_credit_due(self) -> bool:
+        return self._taken_bytes >= MAX_WAITING_BYTES // 2
 
     # --- what the node sends ---
 
@@ -289,6 +298,9 @@ class NodeFeed:
         item = self._waiting.popleft()
         if isinstance(item, Chunk):
             self._waiting_bytes -= len(item.frames)
+            self._taken_bytes += len(item.frames)
+            if self._is_credit_due:
+                self._notify(self.node_id)
         if self._waiting_bytes < MAX_WAITING_BYTES:
             self._room.set()
         return item

@@ -64,7 +64,7 @@ class LogsServicer(logs_pb2_grpc.LogsServicer):
 
         Each reader has a connection of its own, so that no other call has to wait behind logs.
         """
-        async with self._identity.channel(leader.addr, expect=leader.node_id) as channel:
+        async with self._identity.channel(leader.addr, expect=leader.node_id, has_small_window=True) as channel:
             stub: Any = logs_pb2_grpc.LogsStub(channel)
             call = stub.Read(request, metadata=((FORWARDED_KEY, self._identity.node_id), *origin_metadata()))
             try:

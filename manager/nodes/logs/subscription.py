@@ -7,7 +7,8 @@ Later lines are passed on as they come. Nodes that could not be asked are named 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 
-from pyswarm.common.docker.log_merge import Chunk, Merge
+from pyswarm.common.docker.log_frames import PIECE_BYTES
+from pyswarm.common.docker.log_merge import Chunk, Merge, joined
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
@@ -24,7 +25,8 @@ log = get_logger("logs")
 OPEN_TIMEOUT_S = 5.0
 #: For how long a node that sends nothing holds up the lines of the others.
 ORDER_TIMEOUT_S = 3.0
-MESSAGE_BYTES = 256 * 1024
+#: What a message has for each chunk besides its lines, which is mostly three IDs.
+_CHUNK_OVERHEAD_BYTES = 90
 
 
 class LogSubscription:
@@ -107,11 +109,13 @@ class LogSubscription:
         now_s = self._clock.monotonic()
         self._expire_timeouts(now_s)
         message = pb.ReadLogsMessage()
-        if self._merge is not None:
-            chunks = self._take_sorted(self._merge, message, now_s)
-        else:
-            chunks = self._take_unsorted(message)
-        for chunk in chunks:
+        chunks: list[Chunk] = []
+        size_bytes = 0
+        # The message is filled with the lines that have arrived, and never waits for more.
+        while size_bytes < PIECE_BYTES and (taken := self._take(message, now_s)):
+            chunks += taken
+            size_bytes += sum(len(chunk.frames) + _CHUNK_OVERHEAD_BYTES for chunk in taken)
+        for chunk in joined(chunks):
             message.chunks.add(
                 task_id=chunk.task_id,
                 frames=chunk.frames,
@@ -121,6 +125,11 @@ class LogSubscription:
         if self._merge is None:
             message.gone.extend(self.target.forget_gone())
         return message if message.chunks or message.positions or message.gone else None
+
+    def _take(self, message: pb.ReadLogsMessage, now_s: float) -> list[Chunk]:
+        if self._merge is not None:
+            return self._take_sorted(self._merge, message, now_s)
+        return self._take_unsorted(message)
 
     def _take_sorted(self, merge: Merge, message: pb.ReadLogsMessage, now_s: float) -> list[Chunk]:
         """Returns the next chunks of the backlog (the log lines that existed when the reader made its request) in
@@ -166,14 +175,14 @@ class LogSubscription:
                 break
 
     def _take_unsorted(self, message: pb.ReadLogsMessage) -> list[Chunk]:
-        """Returns buffered chunks of log lines from all nodes in turn, unsorted, up to about ``MESSAGE_BYTES``.
+        """Returns buffered chunks of log lines from all nodes in turn, unsorted, up to about ``PIECE_BYTES``.
 
         Positions from which to resume the logs of tasks without lines are added to ``message``.
         """
         chunks: list[Chunk] = []
         size = 0
         feeds = list(self.target.feeds.values())
-        while feeds and size < MESSAGE_BYTES:
+        while feeds and size < PIECE_BYTES:
             for feed in feeds:
                 item = feed.take()
                 if isinstance(item, Chunk):

@@ -19,7 +19,7 @@ from support.worker_bench import bench, wanted
 
 from pyswarm.agent.logs import LogFeed
 from pyswarm.agent.logs.feed import LAST_LINES_S
-from pyswarm.common.docker.log_frames import lines
+from pyswarm.common.docker.log_frames import STDOUT, frame, lines, time_text
 from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.quotas import LOG_READERS
@@ -417,3 +417,29 @@ async def test_bad_requests_and_too_many_readers_are_refused() -> None:
         async with asyncio.timeout(10):
             while not await one_more():
                 pass
+
+
+@pytest.mark.parametrize("manager", [0, 1])
+async def test_a_slow_reader_holds_back_the_engine_and_loses_nothing(manager: int) -> None:
+    async with running(1, managers=2) as (cluster, (host,)):
+        task = await host.add(cluster, 1)
+        line_count, read_bytes = 8000, 0
+
+        async def logs(_name: str, _query: object) -> AsyncIterator[bytes]:
+            nonlocal read_bytes
+            for number in range(0, line_count, 10):
+                frames = frame(STDOUT, time_text(number) + b" " + b"x" * 1000) * 10
+                read_bytes += len(frames)
+                yield frames
+
+        host.engine.logs = logs  # type: ignore[method-assign,assignment]
+        request = pb.ReadLogsRequest(service_id=task.service_id, options=pb.LogOptions(stdout=True, tail=-1))
+        received_bytes = most_ahead_bytes = 0
+        async with aclosing(cluster.client(manager).read_logs(request)) as messages:
+            async for message in messages:
+                received_bytes += sum(len(chunk.frames) for chunk in message.chunks)
+                # The reader is slower than the engine by a request's round trip.
+                await cluster.client(0).get_cluster()
+                most_ahead_bytes = max(most_ahead_bytes, read_bytes - received_bytes)
+        assert received_bytes == read_bytes > line_count * 1000
+        assert most_ahead_bytes < 512 * 1024

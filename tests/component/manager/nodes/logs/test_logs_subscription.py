@@ -404,3 +404,15 @@ async def test_the_leader_does_not_wake_for_logs_that_nobody_reads() -> None:
     assert clock.sleepers == 0
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_a_message_is_filled_with_the_lines_that_have_arrived(reader: Reader) -> None:
+    await reader.form(2)
+    reader.open()
+    streams = {node: reader.feed(node).open() for node in ("n1", "n2")}
+    for tick in range(100):
+        number = tick % 2 + 1
+        await reader.feed(f"n{number}").put(streams[f"n{number}"], message(f"t{number}", (tick, str(tick))))
+    await reader.clock.settle()
+    assert reader.texts == [str(tick) for tick in range(99)], "the last line waits for the other node"
+    assert sum(bool(found.chunks) for found in reader.messages) == 1
