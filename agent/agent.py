@@ -33,6 +33,7 @@ from pyswarm.agent.leader.recorded_volumes import RecordedVolumes
 from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.leader.volume_removal import LocalVolumeRemoval
 from pyswarm.agent.logs import LogFeed
+from pyswarm.agent.logs.saved import LogSaver, SavedLogs
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.network.dataplane import DataPlane, register_network_queries
 from pyswarm.agent.queryhandlers import QueryHandlers
@@ -80,6 +81,7 @@ from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.data_dirs import daemon_dirs
 from pyswarm.common.types import NodeDescription, TaskStatus
 from pyswarm.common.types.failures import Failure
+from pyswarm.common.types.saved_logs import DEFAULT_SAVED_LOGS_S
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto import queries
 from pyswarm.proto.jobs import PROVIDE_IMAGES
@@ -99,6 +101,8 @@ IMAGES = "images"
 #: The directory with a file for each pause of containers that has not ended. Containers are paused while their
 #: volumes are copied, as for a backup.
 PAUSES = "pauses"
+#: The directory with the ends of the logs of removed containers.
+SAVED_LOGS = "saved-logs"
 WITHDRAWN_TIMEOUT_S = 2.0
 LINGER_S = 0.2
 #: How long a standalone container waits until its network is set up on this host.
@@ -177,7 +181,9 @@ class Agent:
             lambda name: self._session.managers_for(name),
             Path(data_dir) / IMAGES,
         )
-        self._logs = LogFeed(engine, clock)
+        self._saved_logs = SavedLogs(Path(data_dir) / SAVED_LOGS, clock, volumes.floor_bytes)
+        self.log_saver = LogSaver(engine, self._saved_logs, clock, lambda: self._worker.observed_tasks)
+        self._logs = LogFeed(engine, self._saved_logs, clock)
         self._build_volumes(volumes, data_dir, run_dir, collectors)
         self._worker: Worker = Worker(
             node_id=identity.node_id,
@@ -326,6 +332,7 @@ class Agent:
         register_listeners_query(handlers, self._engine)
         register_signal_query(handlers, self._engine)
         handlers.register(queries.INSPECT_BINDS, path_states)
+        handlers.register(queries.FIND_SAVED_LOGS, self.log_saver.find)
         handlers.register(queries.PING, lambda _: None)
         handlers.register(queries.NODE_PROOFS, lambda _: list(proofs))
         if run_dir:
@@ -338,6 +345,7 @@ class Agent:
         """
         self._worker.load(await self._journal.open())
         self._started = True
+        self._engine.before_removal = self.log_saver.before_removal
         self._backup_disk.remove_unfinished()
         self._tasks.keep(self._synchronous.start, "synchronous-volumes")
         self._tasks.keep(self._engine_monitor.run, "engine", longest_pause_s=_URGENT_PAUSE_S)
@@ -353,6 +361,7 @@ class Agent:
         self._tasks.keep(self._volume_monitor.run, "volumes")
         self._tasks.keep(self._volumes.upkeep.run, "volume-upkeep")
         self._tasks.keep(self._volumes.store.trash.run, "trash")
+        self._tasks.keep(self._saved_logs.run, "saved-logs")
         self._tasks.keep(partial(self._volumes.foreign_use.run, self._clock), "foreign-use")
         self._tasks.keep(partial(self.task_use.run, self._clock), "task-use")
         self._tasks.keep(partial(self._recorded_volumes.run, self._clock), "recorded-volumes")
@@ -385,6 +394,9 @@ class Agent:
 
     def _session_message(self, message: dispatcher_pb2.SessionMessage) -> None:
         self._volumes.trash.set_retention(message.volumes.trash_s)
+        # A leader of the previous release names no time.
+        has_time = message.HasField("saved_logs_s")
+        self._saved_logs.set_retention(message.saved_logs_s if has_time else DEFAULT_SAVED_LOGS_S)
         self._recorded_volumes.set(message.volumes.recorded)
         self._claimed_volumes.set(message.volumes.claimed)
         self._on_session(message)
@@ -405,6 +417,7 @@ class Agent:
         await self._repositories.stop()
         await self._links.stop()
         await self._images.stop()
+        self._engine.before_removal = None
         await self._journal_tasks.stop()
         if self._started:
             self._started = False

@@ -209,6 +209,14 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
 
         return await self._guarded(context, call)
 
+    async def SaveFormerLogs(self, request: node_pb2.SaveFormerLogsRequest, context: Any) -> Any:
+        """Saves the logs of containers of Docker Swarm's tasks."""
+
+        async def call() -> node_pb2.SaveFormerLogsReply:
+            return node_pb2.SaveFormerLogsReply(failures=await self._removals.save_former_logs(request.stacks))
+
+        return await self._guarded(context, call)
+
     async def Attach(self, request: node_pb2.AttachNetworkRequest, context: Any) -> Any:
         """Gives a standalone container an address on an overlay network."""
 

@@ -1,6 +1,6 @@
 """The gateway's gRPC client of the daemon's service ``NodeControl``, over the daemon's Unix socket."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 
 import grpc
 import grpc.aio
@@ -193,6 +193,15 @@ class NodeClient:
         except grpc.aio.AioRpcError as exc:
             raise _translated(exc) from exc
         return RemovalCheck(needed_by=reply.needed_by, keeps_parents=reply.keeps_parents)
+
+    async def save_former_logs(self, stacks: Mapping[str, str]) -> list[str]:
+        """Has the daemon save the logs of containers of Docker Swarm's tasks, and returns the failures."""
+        request = node_pb2.SaveFormerLogsRequest(stacks=stacks)
+        try:
+            reply = await self._stub.SaveFormerLogs(request, timeout=REMOVAL_TIMEOUT_S)
+        except grpc.aio.AioRpcError as exc:
+            raise _translated(exc) from exc
+        return list(reply.failures)
 
     async def task_volumes(self) -> frozenset[str]:
         """Returns the names of this host's volumes that the swarm may need, whichever labels they have."""

@@ -1,6 +1,7 @@
 """Builds the parts of a manager that depend on its Raft log, and lists the loops that the leader runs."""
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry
@@ -20,6 +21,7 @@ from pyswarm.manager.consensus.raft import (
     RaftNode,
 )
 from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.control.saved_logs import find_saved
 from pyswarm.manager.control.swarm_backups import make_backup
 from pyswarm.manager.monitoring.events import EventFeed
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
@@ -109,7 +111,7 @@ class Parts:
             return raft.leader is not None and raft.applied_index >= raft.commit_index
 
         self.events = EventFeed(store, raft, caught_up=is_caught_up, clock=clock, collectors=collectors)
-        self.logs = LogBroker(store, raft, clock=clock, collectors=collectors)
+        self.logs = LogBroker(store, raft, partial(find_saved, store, queries), clock=clock, collectors=collectors)
         self.jobs = JobRunner(store, queries, clock, identity.node_id)
         self.surveys = Surveys(self.jobs, clock)
         self.operations = OperationLoop(store, clock, self.jobs, KINDS, collectors)

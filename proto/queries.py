@@ -38,6 +38,7 @@ from pyswarm.common.types.netcheck import NodeReport
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.refusals import HostRefusals, IsolationOrder
+from pyswarm.common.types.saved_logs import SavedLog, SavedLogQuery
 from pyswarm.common.types.synchronous import SyncOrder
 from pyswarm.common.types.usage import Sample, SamplePage, SampleQuery
 from pyswarm.common.types.volume import ForeignUse, VolumeResize
@@ -130,6 +131,8 @@ NETWORK_PATHS = Query("network.paths", _EMPTY, ProbedPaths)
 #: The second of these two takes the IDs of networks.
 ISOLATE_NETWORK = Query("network.isolate", IsolationOrder, _EMPTY)
 LIST_REFUSALS = Query("network.refusals", list[str], list[HostRefusals])
+
+FIND_SAVED_LOGS = Query("logs.saved", SavedLogQuery, list[SavedLog])
 
 #: Takes a container's id.
 CONTAINER_LISTENERS = Query("container.listeners", str, list[ListeningPort])

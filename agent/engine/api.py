@@ -3,7 +3,7 @@ use a fake engine.
 """
 
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -128,6 +128,9 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     declared_paths: tuple[str, ...] = ()
     created_s: float = 0.0
     started_s: float = 0.0
+    has_tty: bool = False
+    #: The service that the container's label names, in pyswarm or in Docker Swarm.
+    service_id: str = ""
 
 
 class EngineEvent(msgspec.Struct, frozen=True):
@@ -173,6 +176,8 @@ class Engine(Protocol):
 
     #: The engine's images, for exchanging them with other hosts.
     image_store: ImageStore
+    #: If set, ``remove`` first awaits it with the container's name or ID.
+    before_removal: Callable[[str], Awaitable[None]] | None
 
     async def describe(self) -> NodeDescription:
         """Returns the description of the host and its engine. The agent also calls it to find out whether the

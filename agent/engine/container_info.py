@@ -13,6 +13,7 @@ from pyswarm.agent.engine.healthcheck import failure_output, health_check_of, he
 from pyswarm.agent.engine.hostconfig import has_net_admin
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.foreign import container_name
+from pyswarm.common.docker.labels import SERVICE_ID_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 
 _NEVER = "0001-01-01T00:00:00Z"
@@ -54,6 +55,8 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         declared_paths=tuple(config.get("Volumes") or ()),
         created_s=_seconds(shown.get("Created", _NEVER)),
         started_s=_seconds(state.get("StartedAt", _NEVER)),
+        has_tty=bool(config.get("Tty")),
+        service_id=(config.get("Labels") or {}).get(SERVICE_ID_LABEL, ""),
     )
 
 

@@ -6,7 +6,7 @@ import math
 import os
 import re
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from pathlib import Path
@@ -111,6 +111,7 @@ class DockerEngine:
         self._paused_for_backup: set[str] = set()
         self._execs = EngineExecs(self._client, self._paused_for_backup)
         self._nano_cpus = 0
+        self.before_removal: Callable[[str], Awaitable[None]] | None = None
         #: Where the engine keeps images and containers; empty until it has described itself.
         self.root_dir = ""
         #: The directories with all its data, which may include containerd's root.
@@ -432,6 +433,8 @@ class DockerEngine:
 
     async def remove(self, name: str, *, with_volumes: bool = False) -> None:
         """Removes a container, and its anonymous volumes if asked to."""
+        if self.before_removal is not None:
+            await self.before_removal(name)
         try:
             async with self._client.call("container_remove"):
                 await self._container(name).delete(force=True, v=with_volumes)

@@ -8,6 +8,7 @@ import grpc.aio
 from pyswarm.agent.engine import Engine, EngineEvent
 from pyswarm.agent.leaderstreams import keep_listening
 from pyswarm.agent.logs.notifier import LogNotifier
+from pyswarm.agent.logs.saved import SavedLogs
 from pyswarm.agent.logs.subscription import Subscription
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
@@ -31,8 +32,9 @@ class LogFeed:
     Logs have their own connection, because heartbeats must not wait behind them.
     """
 
-    def __init__(self, engine: Engine, clock: Clock) -> None:
+    def __init__(self, engine: Engine, saved: SavedLogs, clock: Clock) -> None:
         self._engine = engine
+        self._saved = saved
         self._clock = clock
         self._notifier = LogNotifier()
 
@@ -73,7 +75,7 @@ class LogFeed:
                     running.pop(key)[1].cancel()
                 if order.HasField("options"):
                     subscription = Subscription(
-                        order, engine=self._engine, notifier=self._notifier, clock=self._clock
+                        order, engine=self._engine, saved=self._saved, notifier=self._notifier, clock=self._clock
                     )
                     running[key] = (subscription, owner.spawn(self._publish(stub, key, subscription), "publish"))
                 elif key in running:

@@ -1,4 +1,5 @@
-"""Reads one task's log from its container: first the existing lines, then new lines as they come.
+"""Reads one task's log from its container: first the existing lines, then new lines as they come. If the
+request allows it, the saved log stands in for a container that was removed.
 
 While a log is followed, the engine may be restarted and connections may break. The reader then continues after the
 last line that it yielded, so that each line is yielded once.
@@ -9,6 +10,8 @@ from contextlib import aclosing
 
 from pyswarm.agent.engine import Engine, EngineUnavailable, LogQuery, NoSuchContainer
 from pyswarm.agent.logs.notifier import LogNotifier
+from pyswarm.agent.logs.saved import SavedLogs
+from pyswarm.agent.logs.saved.reading import read_saved
 from pyswarm.common.docker.log_frames import Cursor, FollowedResumption, Resumption, epoch_text, lines, time_text
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
@@ -36,6 +39,7 @@ class TaskLog:
         cursor: Cursor,
         *,
         engine: Engine,
+        saved: SavedLogs,
         notifier: LogNotifier,
         clock: Clock,
     ) -> None:
@@ -47,6 +51,8 @@ class TaskLog:
         self._ended = task.ended
         self._options = options
         self._engine = engine
+        self._saved = saved
+        self._has_read_saved = False
         self._notifier = notifier
         self._clock = clock
 
@@ -95,6 +101,8 @@ class TaskLog:
         container has ended and its last line was yielded. It waits for a container that is missing or has not
         started, until the task is known to have ended. It resumes after an outage of the engine.
         """
+        if self._has_read_saved:
+            return
         broke_off = False
         with self._notifier.listening(self.task_id) as changed:
             while True:
@@ -169,13 +177,32 @@ class TaskLog:
             tty=self._tty,
         )
         resumption = FollowedResumption(self.cursor) if follow else Resumption(self.cursor)
-        async with aclosing(self._engine.logs(self._container, query)) as log:
+        async with aclosing(self._frames(query)) as log:
             async for frames in log:
                 if bound and next(lines(frames)).time > bound:
                     raise _CursorNotFound
                 bound = b""
                 if fresh := resumption.take(frames):
                     yield fresh
+
+    async def _frames(self, query: LogQuery) -> AsyncGenerator[bytes, None]:
+        """Yields the frames that the query selects, from the task's saved log or else from its container."""
+        if not (self._options.saved and self._saved.get(self.task_id)):
+            try:
+                async with aclosing(self._engine.logs(self._container, query)) as log:
+                    async for frames in log:
+                        yield frames
+                return
+            except NoSuchContainer:
+                # The log may have been saved, and the container removed, since the check above.
+                if not self._options.saved:
+                    raise
+        if (saved := self._saved.get(self.task_id)) is None:
+            raise NoSuchContainer(self._container)
+        self._has_read_saved = True
+        async with aclosing(read_saved(self._saved, saved, query)) as log:
+            async for frames in log:
+                yield frames
 
 
 class _CursorNotFound(Exception):

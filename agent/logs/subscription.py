@@ -16,6 +16,7 @@ from typing import Any
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import TaskLog
+from pyswarm.agent.logs.saved import SavedLogs
 from pyswarm.common.docker.log_frames import PIECE_BYTES, Cursor, lines
 from pyswarm.common.docker.log_merge import Chunk, Merge, joined
 from pyswarm.common.errors import PyswarmError
@@ -35,9 +36,12 @@ class Subscription:
     to. If the request follows the logs, ``order`` may add tasks meanwhile.
     """
 
-    def __init__(self, order: pb.LogOrder, *, engine: Engine, notifier: LogNotifier, clock: Clock) -> None:
+    def __init__(
+        self, order: pb.LogOrder, *, engine: Engine, saved: SavedLogs, notifier: LogNotifier, clock: Clock
+    ) -> None:
         self._options = order.options
         self._engine = engine
+        self._saved = saved
         self._notifier = notifier
         self._clock = clock
         self._logs: dict[str, TaskLog] = {}
@@ -71,7 +75,13 @@ class Subscription:
     def _begin(self, task: pb.LogTask) -> TaskLog:
         cursor = cursor_of(task.position)
         log = self._logs[task.task_id] = TaskLog(
-            task, self._options, cursor, engine=self._engine, notifier=self._notifier, clock=self._clock
+            task,
+            self._options,
+            cursor,
+            engine=self._engine,
+            saved=self._saved,
+            notifier=self._notifier,
+            clock=self._clock,
         )
         self._sent[task.task_id] = cursor.copy()
         if self._pumps is not None:

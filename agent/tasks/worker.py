@@ -138,6 +138,11 @@ class Worker:
         """The last observed status of each task."""
         return {task_id: manager.record.status for task_id, manager in self._managers.items()}
 
+    @property
+    def observed_tasks(self) -> dict[str, tuple[Task, TaskStatus]]:
+        """Each task with its last observed status, by task ID."""
+        return {task_id: (manager.task, manager.record.status) for task_id, manager in self._managers.items()}
+
     def are_in_burst(self, unreported_ids: Set[str]) -> bool:
         """Returns whether all of these tasks, whose reports are queued, are part of a burst (``bursts.py``)."""
         tasks = [(manager.task, manager.record.status) for manager in self._managers.values()]

@@ -18,6 +18,7 @@ from cryptography.x509.oid import NameOID
 from prometheus_client import CollectorRegistry
 from storebench.child import serve_requests
 from support.fake_engine import FakeEngine
+from support.saved_logs import saved_logs
 
 from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.queries import QueryFeed
@@ -147,7 +148,7 @@ class Agents:
         return NoWorker(), QueryFeed(QueryHandlers(), self._clock)
 
     def _session(self, identity: TLSIdentity, number: int, opened: asyncio.Event) -> LeaderSession:
-        logs, reports = LogFeed(self._engine, self._clock), StatusReports()
+        logs, reports = LogFeed(self._engine, saved_logs(), self._clock), StatusReports()
         worker, queries = self.worker_and_queries(reports)
         folder = Path(self._folder.name) / str(number)
         identity.save(folder / "certs")

@@ -18,6 +18,7 @@ from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.cli.specs.drills import drill_lines
 from pyswarm.cli.specs.https import https_lines
 from pyswarm.cli.specs.image_checks import image_check_lines
+from pyswarm.cli.specs.saved_logs import saved_logs_lines
 from pyswarm.cli.specs.volume_trash import trash_lines
 from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.text import escaped
@@ -133,7 +134,8 @@ def _print_swarm(swarm: SwarmInfo) -> None:
             if value:
                 emit(escaped(f" {title}: {value}"))
         schedules = (*drill_lines(spec), *image_check_lines(spec))
-        for line in (*trash_lines(spec), *schedules, *https_lines(spec), *policy_lines(spec)):
+        kept = (*trash_lines(spec), *saved_logs_lines(spec))
+        for line in (*kept, *schedules, *https_lines(spec), *policy_lines(spec)):
             emit(line)
     emit(f" Node Address: {swarm['NodeAddr']}")
     managers = sorted(m["Addr"] for m in swarm.get("RemoteManagers") or [])

@@ -9,20 +9,23 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.dashboard.connections import ClientPool
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
-from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
+from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError, ignoring_status
 from pyswarm.cli.shared.output import truncated_id
-from pyswarm.cli.tasks.log_stream import LogLines, notice_of, origin_of, received
+from pyswarm.cli.tasks.log_stream import LogLines, LogOrigin, notice_of, origin_of, received
 from pyswarm.cli.tasks.running import node_names
 from pyswarm.cli.tasks.states import slot_of
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.log_frames import STDERR, SYSTEM
+from pyswarm.common.values.moments import parse_moment
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
@@ -34,22 +37,26 @@ MAX_LINE_BYTES = 4096
 
 class _LogSource(NamedTuple):
     """Describes which logs to follow: the API's ``path``, the services' names by id, and their present tasks. If
-    ``task_id`` is set, the lines of other tasks are left out.
+    ``task_id`` is set, the lines of other tasks are left out. ``saved`` has the parameters for saved logs.
     """
 
     path: str
     services: dict[str, str]
     tasks: list[Task]
     task_id: str = ""
+    saved: tuple[tuple[str, str], ...] = ()
 
 
 def follow(request: PageRequest) -> None:
-    """Streams to the page the logs of the ``task``, ``service`` or ``stack`` that the query names."""
+    """Streams to the page the logs of the ``task``, ``service`` or ``stack`` that the query names. Saved logs
+    are included for a ``task``, and with ``since``, which is a time as for ``service logs``.
+    """
     with request.swarm.client() as client:
         source, nodes = _source(client, request.query), node_names(client)
     query = [
         *(("service", service_id) for service_id in source.services),
         *((name, "1") for name in ("stdout", "stderr", "details", "timestamps", "follow")),
+        *source.saved,
         ("tail", str(max(EARLIER_LINES // max(len(source.tasks), 1), 1))),
     ]
     with request.swarm.stream_client() as client:
@@ -59,22 +66,44 @@ def follow(request: PageRequest) -> None:
 
 def _source(client: Client, query: dict[str, str]) -> _LogSource:
     """Looks up the task, service or stack that the query names, and returns which logs to follow for it."""
+    since = _since(query)
     if "task" in query:
-        task = client.one("tasks", query["task"])
+        if (task := _found(client, "tasks", query["task"])) is None:
+            return _LogSource("/pyswarm/logs", {}, [], saved=(("removed", query["task"]),))
         service = client.one("services", task["ServiceID"])
         # With a terminal, a task's own endpoint sends no frames.
         path = "/pyswarm/logs" if task["Spec"]["ContainerSpec"].get("TTY") else f"/tasks/{task['ID']}/logs"
         return _LogSource(path, {service["ID"]: service["Spec"]["Name"]}, [task], task["ID"])
     if "service" in query:
-        found = [client.one("services", query["service"])]
+        named = _found(client, "services", query["service"]) if since else client.one("services", query["service"])
+        found, saved = ([named], since) if named else ([], (*since, ("removed", query["service"])))
     elif "stack" in query:
+        saved = (*since, ("stack", query["stack"])) if since else ()
         found = client.listed("services", {"label": [f"{STACK_LABEL}={query['stack']}"]})
-        if not found:
+        if not (found or since):
             raise DaemonError(404, f"stack {query['stack']} not found")
     else:
         raise UsageError("name a task, a service or a stack")
     services = {service["ID"]: service["Spec"]["Name"] for service in found}
-    return _LogSource("/pyswarm/logs", services, client.listed("tasks", {"service": list(services)}))
+    tasks = client.listed("tasks", {"service": list(services)}) if services else []
+    return _LogSource("/pyswarm/logs", services, tasks, saved=saved)
+
+
+def _since(query: dict[str, str]) -> tuple[tuple[str, str], ...]:
+    """Returns the API's parameters for the query's ``since``, or none without it."""
+    if not query.get("since"):
+        return ()
+    try:
+        return ("since", parse_moment(query["since"], time.time())), ("saved", "1")
+    except ValueError as exc:
+        raise UsageError(f"invalid since: {exc}") from exc
+
+
+def _found(client: Client, kind: Literal["tasks", "services"], ref: str) -> Any:
+    """Returns a task or service, or None if the managers do not have it."""
+    with ignoring_status(HTTPStatus.NOT_FOUND):
+        return client.one(kind, ref)
+    return None
 
 
 class _TaskNames:
@@ -86,12 +115,13 @@ class _TaskNames:
         self._slots = {task["ID"]: slot_of(task) for task in source.tasks}
         self._nodes = nodes
 
-    def of(self, task_id: str, service_id: str, node_id: str) -> dict[str, str]:
+    def of(self, origin: LogOrigin) -> dict[str, str]:
         """Returns the JSON object that tells the dashboard's page a task's name and node: ``Task`` (the id),
         ``Name`` (such as ``web.3``), ``Node`` (the node's name) and ``NodeID``. Ids stand in for names that the
         swarm no longer knows.
         """
-        slot = self._slots.get(task_id)
+        task_id, service_id, node_id = origin.task_id, origin.service_id, origin.node_id
+        slot = origin.slot or self._slots.get(task_id)
         if slot is None or node_id not in self._nodes:
             with self._swarm.client() as client, suppress(CliError):
                 if node_id not in self._nodes:
@@ -99,7 +129,9 @@ class _TaskNames:
                 slot = slot_of(client.one("tasks", task_id))
         slot = slot or truncated_id(task_id)
         # A global service's slot is its node, which is shown anyway.
-        name = self._services.get(service_id, service_id) + ("" if slot == node_id else f".{slot}")
+        name = self._services.get(service_id, origin.service_name or service_id) + (
+            "" if slot == node_id else f".{slot}"
+        )
         node = self._nodes.get(node_id, truncated_id(node_id))
         return {"Task": task_id, "Name": name, "Node": node, "NodeID": node_id}
 
@@ -113,14 +145,14 @@ def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames) -> It
         if stream == SYSTEM:
             yield {"Warning": notice_of(frame).decode().strip().removeprefix("warning: ")}
             return
-        time, _, rest = frame.partition(b" ")
+        line_time, _, rest = frame.partition(b" ")
         context, _, text = rest.partition(b" ")
         if context not in task_ids:
             origin = origin_of(context.decode(errors="replace"))
             task_ids[context] = origin.task_id
-            yield names.of(origin.task_id, origin.service_id, origin.node_id)
+            yield names.of(origin)
         if source.task_id in ("", task_ids[context]):
-            yield [time.decode(errors="replace"), task_ids[context], stream == STDERR, _shortened(text)]
+            yield [line_time.decode(errors="replace"), task_ids[context], stream == STDERR, _shortened(text)]
 
     node_ids = {task["NodeID"] for task in source.tasks if task.get("NodeID")}
     yield _json_lines([{"Connected": True, "NodeIDs": sorted(node_ids)}])

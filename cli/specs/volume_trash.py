@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 def _duration_s(text: str) -> int:
-    from pyswarm.common.volumes.settings import parse_trash_duration
+    from pyswarm.common.volumes.settings import parse_retention
 
     try:
-        return parse_trash_duration(text)
+        return parse_retention(text, "no trash")
     except ValueError as exc:
         raise ValueError(f"it must be {exc}") from exc
 

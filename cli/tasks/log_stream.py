@@ -12,9 +12,9 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.http import HttpReply
 from pyswarm.cli.parsing.base import ParsedType, together
-from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.log_frames import HEADER_BYTES, SYSTEM
-from pyswarm.common.text import escaped
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.common.docker.log_frames import HEADER_BYTES, SYSTEM, TASK_NAME_DETAIL
+from pyswarm.common.text import escaped, is_number
 from pyswarm.common.values.moments import parse_moment
 
 MOMENT = ParsedType("time", lambda text: parse_moment(text, time.time()))
@@ -41,6 +41,26 @@ class LogOrigin(NamedTuple):
     service_id: str
     task_id: str
     details: dict[str, str]
+    #: The service's name and the task's slot, which is a number or a node's ID. Both are empty unless the managers
+    #: have forgotten the task.
+    service_name: str = ""
+    slot: str = ""
+
+
+def removed_logs(client: Client, query: list[tuple[str, str]], missing: str) -> HttpReply:
+    """Opens a stream of logs whose query names only removed tasks and services, or a stack. Raises CliError if
+    there are no such logs, with the text ``missing`` if the daemon runs the previous release.
+    """
+    try:
+        return client.stream("/pyswarm/logs", query)
+    except DaemonError as exc:
+        if exc.status == 404:
+            raise CliError(str(exc)) from exc
+        # The previous release finds any query without a service invalid, and this release only a wrong tail.
+        tail = dict(query).get("tail", "all")
+        if exc.status == 400 and (tail == "all" or is_number(tail)):
+            raise CliError(missing) from exc
+        raise
 
 
 def received(client: Client, reply: HttpReply) -> Iterator[bytes]:
@@ -121,7 +141,8 @@ def origin_of(context: str) -> LogOrigin:
     pairs = {unquote_plus(key): unquote_plus(value) for key, value in given}
     if not {_NODE, _SERVICE, _TASK} <= pairs.keys():
         raise CliError("the daemon sent a log line that names no task")
-    return LogOrigin(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK), pairs)
+    service_name, _, slot = pairs.pop(TASK_NAME_DETAIL, "").partition(".")
+    return LogOrigin(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK), pairs, service_name, slot)
 
 
 def notice_of(message: bytes) -> bytes:

@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
+class NoSuchServiceOrTask(CliError):
+    """The managers have no service and no task of the given name or ID."""
+
+
 class NotRunning(CliError):
     """The service has no running task, or the task does not run."""
 
@@ -47,7 +51,7 @@ class RunningTask(NamedTuple):
 
 def service_or_task(client: Client, ref: str) -> tuple[str, Any]:
     """Looks up ``ref`` as a service or a task, and returns the kind (``services`` or ``tasks``) and the object.
-    Raises CliError if there is neither.
+    Raises NoSuchServiceOrTask if there is neither.
     """
     # Names of services have no dots, and those of tasks do.
     for kind in ("tasks", "services") if "." in ref else ("services", "tasks"):
@@ -56,7 +60,7 @@ def service_or_task(client: Client, ref: str) -> tuple[str, Any]:
         except DaemonError as exc:
             if exc.status != 404:
                 raise
-    raise CliError(f"no such task or service: {ref}")
+    raise NoSuchServiceOrTask(f"no such task or service: {ref}")
 
 
 def running_tasks(client: Client, ref: str) -> list[RunningTask]:

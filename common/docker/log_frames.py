@@ -27,6 +27,8 @@ PART_BYTES = 16 * 1024
 MAX_TEXT_BYTES = 1024 * 1024
 #: How much of a log is read and passed on at a time. Each reader that stalls holds a few such pieces on each host.
 PIECE_BYTES = 32 * 1024
+#: The detail that names a line's task, such as ``web.3``, if the managers have forgotten the task.
+TASK_NAME_DETAIL = "com.pyswarm.task.name"
 _HEADER = struct.Struct(">BxxxI")
 _SPACE = 0x20
 _Z = 0x5A

@@ -2,6 +2,7 @@
 The daemon, ``pyswarmd``, implements it.
 """
 
+from collections.abc import Mapping
 from typing import Protocol
 
 import msgspec
@@ -193,7 +194,15 @@ class NodeMembership(Protocol):
 
 
 class HostRemovals(Protocol):
-    """The interface that removes this host's images and volumes, and says which of them the swarm needs."""
+    """The interface that removes this host's images and volumes, and says which of them the swarm needs. It also
+    saves the logs of the containers that a takeover removes.
+    """
+
+    async def save_former_logs(self, stacks: Mapping[str, str]) -> list[str]:
+        """Saves the logs of containers of Docker Swarm's tasks. ``stacks`` has their stacks by container ID.
+        Returns a text for each log that could not be saved.
+        """
+        ...
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
         """Prunes this host's images, except for those that services need. If services need no image of this host,

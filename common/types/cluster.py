@@ -14,6 +14,7 @@ from pyswarm.common.types.large_data import LARGE_DATA_BYTES, LargeBackups
 from pyswarm.common.types.node import NodeRole
 from pyswarm.common.types.notify import Notifications
 from pyswarm.common.types.registry import RegistryLogin
+from pyswarm.common.types.saved_logs import DEFAULT_SAVED_LOGS_S
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.user import Access
 from pyswarm.common.types.volume import RemovedStandby, RemovedVolume
@@ -63,6 +64,8 @@ class ClusterExtras(Object, frozen=True):
     drill_every_s: int = 0
     #: The interval at which the leader checks the services' tags for newer images; 0 for no checks.
     image_check_every_s: int = 0
+    #: For how long hosts keep the logs of tasks whose containers they have removed; 0 for no saved logs.
+    saved_logs_s: Annotated[int, Since(10)] = DEFAULT_SAVED_LOGS_S
 
 
 class RaftSettings(Object, frozen=True):

@@ -87,12 +87,12 @@ def parse_interval(text: str) -> int:
     return int(interval_s)
 
 
-def parse_trash_duration(text: str) -> int:
-    """Parses for how long the trash keeps deleted volumes into seconds; 0 means no trash. Raises ValueError with
-    what the text must be.
+def parse_retention(text: str, meaning_of_zero: str) -> int:
+    """Parses for how long hosts keep something, such as deleted volumes, into seconds. Raises ValueError with what
+    the text must be.
     """
     if (duration_s := _seconds(text)) and not 60 <= duration_s <= MAX_TRASH_S:
-        raise ValueError("a duration from 1m to 365d, such as 7d, or 0 for no trash")
+        raise ValueError(f"a duration from 1m to 365d, such as 7d, or 0 for {meaning_of_zero}")
     return int(duration_s)
 
 

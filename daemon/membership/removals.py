@@ -1,5 +1,7 @@
 """Passes requests to remove this host's images and volumes to the agent, which knows what services need."""
 
+from collections.abc import Mapping
+
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.leader.volume_removal import LocalVolumeRemoval
 from pyswarm.common.errors import FailedPrecondition, Unavailable
@@ -13,6 +15,10 @@ class AgentRemovals:
 
     def __init__(self, current: RunningMembership) -> None:
         self._current = current
+
+    async def save_former_logs(self, stacks: Mapping[str, str]) -> list[str]:
+        """Has the agent save the logs of containers of Docker Swarm's tasks, and returns the failures."""
+        return await self._current.agent.log_saver.save_former(stacks)
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
         """Prunes this host's images, but spares the images that services need. Returns None and prunes nothing if

@@ -274,6 +274,7 @@ class _SwarmExtras(Object, frozen=True):
     volume_trash_s: int | None = None
     drill_every_s: int | None = None
     image_check_every_s: int | None = None
+    saved_logs_s: int | None = None
 
 
 class SwarmSpec(Object, frozen=True):
@@ -304,7 +305,7 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     every_s, trash_s = extras.volume_backup_every_s, extras.volume_trash_s
     others = (extras.encrypted, extras.https, every_s, extras.ipv6_ports, trash_s, extras.drill_every_s)
     check_s, large = extras.image_check_every_s, (extras.large_backups, extras.large_data_bytes)
-    sets_others = any(value is not None for value in (*others, *large, check_s))
+    sets_others = any(value is not None for value in (*others, *large, check_s, extras.saved_logs_s))
     sets_policy = has_key(member(raw, EXTRAS), "Policy") or (has_key(raw, EXTRAS) and not sets_others)
     return replace(
         spec,
@@ -319,6 +320,7 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
             volume_trash_s=present.pyswarm.volume_trash_s if trash_s is None else trash_s,
             drill_every_s=present.pyswarm.drill_every_s if extras.drill_every_s is None else extras.drill_every_s,
             image_check_every_s=present.pyswarm.image_check_every_s if check_s is None else check_s,
+            saved_logs_s=present.pyswarm.saved_logs_s if extras.saved_logs_s is None else extras.saved_logs_s,
         ),
     )
 
@@ -355,6 +357,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
     """Converts a cluster's settings from Docker's structure to the stored structure, and fills in the defaults."""
     default = ClusterSpec()
     limit, trash_s = given.orchestration.task_history_retention_limit, given.pyswarm.volume_trash_s
+    logs_s = given.pyswarm.saved_logs_s
     return ClusterSpec(
         name=given.name or default.name,
         labels=given.labels,
@@ -371,6 +374,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
             volume_trash_s=default.pyswarm.volume_trash_s if trash_s is None else trash_s,
             drill_every_s=given.pyswarm.drill_every_s or 0,
             image_check_every_s=given.pyswarm.image_check_every_s or 0,
+            saved_logs_s=default.pyswarm.saved_logs_s if logs_s is None else logs_s,
         ),
         encrypted=bool(given.pyswarm.encrypted),
         log_driver=_driver_or_none(given.task_defaults.log_driver),
@@ -420,6 +424,7 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--volume-trash": given.pyswarm.volume_trash_s is not None,
         "--drill-every": bool(given.pyswarm.drill_every_s),
         "--image-check-every": given.pyswarm.image_check_every_s is not None,
+        "--saved-logs": given.pyswarm.saved_logs_s is not None,
         "--acme-email": bool(https.acme_email),
         "--acme-directory": bool(https.acme_directory),
         "--trusted-proxy": bool(https.trusted_proxies),

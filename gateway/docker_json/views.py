@@ -39,6 +39,7 @@ from pyswarm.common.types.base import docker_name
 from pyswarm.common.types.copies import DEFAULT_TRASH_S
 from pyswarm.common.types.large_data import LARGE_DATA_BYTES, LargeBackups
 from pyswarm.common.types.network import IPAMConfig
+from pyswarm.common.types.saved_logs import DEFAULT_SAVED_LOGS_S
 from pyswarm.gateway.docker_json.specs import EXTRAS
 
 Json = dict[str, Any]
@@ -302,6 +303,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     trash = {"VolumeTrash": trash_s} if (trash_s := spec.pyswarm.volume_trash_s) != DEFAULT_TRASH_S else {}
     drills = {"DrillEvery": spec.pyswarm.drill_every_s} if spec.pyswarm.drill_every_s else {}
     checks = {"ImageCheckEvery": check_s} if (check_s := spec.pyswarm.image_check_every_s) else {}
+    logs = {"SavedLogs": logs_s} if (logs_s := spec.pyswarm.saved_logs_s) != DEFAULT_SAVED_LOGS_S else {}
     return {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -322,6 +324,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
             **trash,
             **drills,
             **checks,
+            **logs,
         },
     }
 

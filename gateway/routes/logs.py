@@ -1,5 +1,7 @@
 """The endpoints that stream logs: ``/services/{ref}/logs``, ``/tasks/{ref}/logs``, and ``/pyswarm/logs`` for
-several services.
+several services and for saved logs.
+
+Docker's endpoints send no lines of forgotten tasks, as Docker's client fails on a task that it cannot inspect.
 """
 
 import asyncio
@@ -8,7 +10,7 @@ from contextlib import AsyncExitStack, aclosing
 
 from aiohttp import web
 
-from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import is_number
 from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag
 from pyswarm.gateway.docker_json.query_times import moment_of
@@ -42,13 +44,23 @@ async def of_task(request: web.Request) -> web.StreamResponse:
 async def of_services(request: web.Request) -> web.StreamResponse:
     """Sends the logs of each ``service`` in the query as one stream, in Docker's frames even for a service with a
     terminal. A stream per service would need more sessions than an SSH server allows.
+
+    With ``saved``, the services' saved logs are included. The saved logs of each ``removed`` task or service, or
+    of the removed services of a ``stack``, come first.
     """
     options, refs = _options(request), request.query.getall("service", [])
-    if not refs:
+    options.saved = flag(request, "saved")
+    if request.query.get("since") and not options.since:
+        # To an engine, the time 0 means no time at all. Here it reaches back to all saved logs.
+        options.since = "1"
+    removed = pb.RemovedLogs(refs=request.query.getall("removed", []), stack=request.query.get("stack", ""))
+    wanted = [pb.ReadLogsRequest(removed=removed, options=options)] if removed.refs or removed.stack else []
+    if not (refs or wanted):
         raise InvalidArgument("Bad parameters: you must name at least one service")
     control = await request.app[BACKEND].control()
     ids = {(await control.get_service(ref)).id: None for ref in dict.fromkeys(refs)}
-    return await _stream(request, [pb.ReadLogsRequest(service_id=id_, options=options) for id_ in ids], tty=False)
+    wanted += [pb.ReadLogsRequest(service_id=service_id, options=options) for service_id in ids]
+    return await _stream(request, wanted, tty=False)
 
 
 def _options(request: web.Request) -> pb.LogOptions:
@@ -96,16 +108,31 @@ async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty
     async with AsyncExitStack() as stack:
         streams = [await stack.enter_async_context(aclosing(log.data())) for log in logs]
         # The response starts only when it is certain that there is something to send.
+        earlier = [streams.pop(0)] if wanted[0].HasField("removed") else []
+        for data in earlier:
+            await _open_removed(data, is_alone=not streams)
         for data in streams:
             await anext(data, b"")
         await response.prepare(request)
         try:
             async with asyncio.timeout(left_s if options.follow else None):
+                await _copy_all(earlier, response)
                 await _copy_all(streams, response)
         except TimeoutError:
             await response.write(b"".join(log.flush() for log in logs))
     await response.write_eof()
     return response
+
+
+async def _open_removed(data: AsyncGenerator[bytes, None], *, is_alone: bool) -> None:
+    """Opens the stream of the logs of removed tasks and services. A leader of the previous release refuses the
+    request as invalid, and the other logs are then sent without this stream.
+    """
+    try:
+        await anext(data, b"")
+    except InvalidArgument as exc:
+        if is_alone:
+            raise NotFound("no such task or service, and saved logs need upgraded managers") from exc
 
 
 async def _copy_all(streams: list[AsyncGenerator[bytes, None]], response: web.StreamResponse) -> None:

@@ -1,4 +1,4 @@
-"""The endpoint with which a client hands over the services of a Docker Swarm."""
+"""The endpoints with which a client hands over the services and logs of a Docker Swarm."""
 
 import msgspec
 from aiohttp import web
@@ -31,4 +31,14 @@ async def adopt(request: web.Request) -> web.Response:
     return json_response({"Warnings": list(reply.warnings)})
 
 
-ROUTES = (Route("POST", "/pyswarm/move-in/services/{id}", adopt),)
+async def save_logs(request: web.Request) -> web.Response:
+    """Saves the logs of the containers of Docker Swarm on this host whose IDs are the keys of ``Stacks``."""
+    raw = decode_json(await request.read())
+    stacks = convert(member(raw, "Stacks"), dict[str, str], "stacks of containers")
+    return json_response({"Failures": await request.app[BACKEND].node.save_former_logs(stacks)})
+
+
+ROUTES = (
+    Route("POST", "/pyswarm/move-in/services/{id}", adopt),
+    Route("POST", "/pyswarm/move-in/logs", save_logs),
+)

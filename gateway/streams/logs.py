@@ -9,7 +9,16 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import aclosing
 from functools import lru_cache
 
-from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, frame, lines
+from pyswarm.common.docker.log_frames import (
+    PART_BYTES,
+    STDERR,
+    STDOUT,
+    SYSTEM,
+    TASK_NAME_DETAIL,
+    Cursor,
+    frame,
+    lines,
+)
 from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
@@ -139,8 +148,8 @@ class LogStream:
         client has not asked for it. Also advances the remembered position in that log.
         """
         cursor = self._cursors.setdefault(chunk.task_id, Cursor())
-        origin = (chunk.node_id, chunk.service_id, chunk.task_id)
-        prefix = _details(b"", *origin)
+        origin = (chunk.node_id, chunk.service_id, chunk.task_id, chunk.task_name)
+        prefix = _details_of_origin(*origin)
         shown: list[bytes] = []
         try:
             for line in lines(chunk.frames):
@@ -183,10 +192,17 @@ class LogStream:
 
 
 @lru_cache(maxsize=256)
-def _details(attributes: bytes, node_id: str, service_id: str, task_id: str) -> bytes:
+def _details_of_origin(node_id: str, service_id: str, task_id: str, task_name: str) -> bytes:
+    """Returns the details of a line without attributes. Interleaved tasks have a chunk for nearly every line."""
+    return _details(b"", node_id, service_id, task_id, task_name)
+
+
+def _details(attributes: bytes, node_id: str, service_id: str, task_id: str, task_name: str) -> bytes:
     """Returns a log line's ``attributes`` merged with the IDs of its origin, as comma-separated ``key=value``
     pairs sorted by key, and a space. The IDs win, so that a container cannot fake where a line comes from.
     """
     pairs = dict(pair.partition("=")[::2] for pair in attributes.decode(errors="replace").split(",") if pair)
-    pairs |= {_NODE: node_id, _SERVICE: service_id, _TASK: task_id}
+    pairs |= {_NODE: node_id, _SERVICE: service_id, _TASK: task_id, TASK_NAME_DETAIL: task_name}
+    if not task_name:
+        del pairs[TASK_NAME_DETAIL]
     return ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)).encode() + b" "

@@ -30,7 +30,7 @@ class Peer(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., addr: _Optional[str] = ...) -> None: ...
 
 class SessionMessage(_message.Message):
-    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning", "volumes", "daily_backup_elsewhere")
+    __slots__ = ("session_id", "node", "managers", "heartbeat_period_ms", "etcd_endpoints", "etcd_assignment", "root_ca", "etcd_refusal", "nat_warning", "volumes", "daily_backup_elsewhere", "saved_logs_s")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     MANAGERS_FIELD_NUMBER: _ClassVar[int]
@@ -42,6 +42,7 @@ class SessionMessage(_message.Message):
     NAT_WARNING_FIELD_NUMBER: _ClassVar[int]
     VOLUMES_FIELD_NUMBER: _ClassVar[int]
     DAILY_BACKUP_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
+    SAVED_LOGS_S_FIELD_NUMBER: _ClassVar[int]
     session_id: str
     node: bytes
     managers: _containers.RepeatedCompositeFieldContainer[Peer]
@@ -53,7 +54,8 @@ class SessionMessage(_message.Message):
     nat_warning: str
     volumes: VolumeOrders
     daily_backup_elsewhere: bool
-    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ..., volumes: _Optional[_Union[VolumeOrders, _Mapping]] = ..., daily_backup_elsewhere: _Optional[bool] = ...) -> None: ...
+    saved_logs_s: int
+    def __init__(self, session_id: _Optional[str] = ..., node: _Optional[bytes] = ..., managers: _Optional[_Iterable[_Union[Peer, _Mapping]]] = ..., heartbeat_period_ms: _Optional[int] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., etcd_assignment: _Optional[bytes] = ..., root_ca: _Optional[bytes] = ..., etcd_refusal: _Optional[str] = ..., nat_warning: _Optional[str] = ..., volumes: _Optional[_Union[VolumeOrders, _Mapping]] = ..., daily_backup_elsewhere: _Optional[bool] = ..., saved_logs_s: _Optional[int] = ...) -> None: ...
 
 class VolumeOrders(_message.Message):
     __slots__ = ("trash_s", "recorded", "claimed")

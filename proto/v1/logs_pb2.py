@@ -24,37 +24,39 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bpyswarm/proto/v1/logs.proto\x12\npyswarm.v1\"y\n\nLogOptions\x12\x0e\n\x06\x66ollow\x18\x01 \x01(\x08\x12\x0e\n\x06stdout\x18\x02 \x01(\x08\x12\x0e\n\x06stderr\x18\x03 \x01(\x08\x12\r\n\x05since\x18\x04 \x01(\t\x12\r\n\x05until\x18\x05 \x01(\t\x12\x0c\n\x04tail\x18\x06 \x01(\x03\x12\x0f\n\x07\x64\x65tails\x18\x07 \x01(\x08\"t\n\x0bLogPosition\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x13\n\x0bstdout_time\x18\x02 \x01(\x0c\x12\x14\n\x0cstdout_count\x18\x03 \x01(\r\x12\x13\n\x0bstderr_time\x18\x04 \x01(\x0c\x12\x14\n\x0cstderr_count\x18\x05 \x01(\r\"P\n\x08LogChunk\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x0e\n\x06\x66rames\x18\x02 \x01(\x0c\x12\x0f\n\x07node_id\x18\x03 \x01(\t\x12\x12\n\nservice_id\x18\x04 \x01(\t\"\x9d\x01\n\x0fReadLogsRequest\x12\x12\n\nservice_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\'\n\x07options\x18\x03 \x01(\x0b\x32\x16.pyswarm.v1.LogOptions\x12\x10\n\x08\x62\x65gan_ns\x18\x04 \x01(\x03\x12*\n\tpositions\x18\x05 \x03(\x0b\x32\x17.pyswarm.v1.LogPosition\"\x93\x01\n\x0fReadLogsMessage\x12\x10\n\x08\x62\x65gan_ns\x18\x01 \x01(\x03\x12$\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x14.pyswarm.v1.LogChunk\x12*\n\tpositions\x18\x03 \x03(\x0b\x32\x17.pyswarm.v1.LogPosition\x12\x0c\n\x04gone\x18\x04 \x03(\t\x12\x0e\n\x06notice\x18\x05 \x01(\t\"\x13\n\x11ListenLogsRequest\"\xab\x01\n\x08LogOrder\x12\x17\n\x0fsubscription_id\x18\x01 \x01(\t\x12\r\n\x05\x63lose\x18\x02 \x01(\x08\x12\'\n\x07options\x18\x03 \x01(\x0b\x32\x16.pyswarm.v1.LogOptions\x12\"\n\x05tasks\x18\x04 \x03(\x0b\x32\x13.pyswarm.v1.LogTask\x12\x19\n\x0c\x63redit_bytes\x18\x05 \x01(\x03H\x00\x88\x01\x01\x42\x0f\n\r_credit_bytes\"\x83\x01\n\x07LogTask\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x11\n\tcontainer\x18\x02 \x01(\t\x12\x0b\n\x03tty\x18\x03 \x01(\x08\x12\r\n\x05\x65nded\x18\x04 \x01(\x08\x12\r\n\x05whole\x18\x05 \x01(\x08\x12)\n\x08position\x18\x06 \x01(\x0b\x32\x17.pyswarm.v1.LogPosition\"\xb4\x01\n\x12PublishLogsMessage\x12\x17\n\x0fsubscription_id\x18\x01 \x01(\t\x12$\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x14.pyswarm.v1.LogChunk\x12*\n\tpositions\x18\x03 \x03(\x0b\x32\x17.pyswarm.v1.LogPosition\x12\x11\n\tcaught_up\x18\x04 \x01(\x08\x12 \n\x04\x65nds\x18\x05 \x03(\x0b\x32\x12.pyswarm.v1.LogEnd\"*\n\x06LogEnd\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\"\x12\n\x10PublishLogsReply2J\n\x04Logs\x12\x42\n\x04Read\x12\x1b.pyswarm.v1.ReadLogsRequest\x1a\x1b.pyswarm.v1.ReadLogsMessage0\x01\x32\x97\x01\n\tLogBroker\x12?\n\x06Listen\x12\x1d.pyswarm.v1.ListenLogsRequest\x1a\x14.pyswarm.v1.LogOrder0\x01\x12I\n\x07Publish\x12\x1e.pyswarm.v1.PublishLogsMessage\x1a\x1c.pyswarm.v1.PublishLogsReply(\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bpyswarm/proto/v1/logs.proto\x12\npyswarm.v1\"\x88\x01\n\nLogOptions\x12\x0e\n\x06\x66ollow\x18\x01 \x01(\x08\x12\x0e\n\x06stdout\x18\x02 \x01(\x08\x12\x0e\n\x06stderr\x18\x03 \x01(\x08\x12\r\n\x05since\x18\x04 \x01(\t\x12\r\n\x05until\x18\x05 \x01(\t\x12\x0c\n\x04tail\x18\x06 \x01(\x03\x12\x0f\n\x07\x64\x65tails\x18\x07 \x01(\x08\x12\r\n\x05saved\x18\x08 \x01(\x08\"t\n\x0bLogPosition\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x13\n\x0bstdout_time\x18\x02 \x01(\x0c\x12\x14\n\x0cstdout_count\x18\x03 \x01(\r\x12\x13\n\x0bstderr_time\x18\x04 \x01(\x0c\x12\x14\n\x0cstderr_count\x18\x05 \x01(\r\"c\n\x08LogChunk\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x0e\n\x06\x66rames\x18\x02 \x01(\x0c\x12\x0f\n\x07node_id\x18\x03 \x01(\t\x12\x12\n\nservice_id\x18\x04 \x01(\t\x12\x11\n\ttask_name\x18\x05 \x01(\t\"\xc7\x01\n\x0fReadLogsRequest\x12\x12\n\nservice_id\x18\x01 \x01(\t\x12\x0f\n\x07task_id\x18\x02 \x01(\t\x12\'\n\x07options\x18\x03 \x01(\x0b\x32\x16.pyswarm.v1.LogOptions\x12\x10\n\x08\x62\x65gan_ns\x18\x04 \x01(\x03\x12*\n\tpositions\x18\x05 \x03(\x0b\x32\x17.pyswarm.v1.LogPosition\x12(\n\x07removed\x18\x06 \x01(\x0b\x32\x17.pyswarm.v1.RemovedLogs\"*\n\x0bRemovedLogs\x12\x0c\n\x04refs\x18\x01 \x03(\t\x12\r\n\x05stack\x18\x02 \x01(\t\"\x93\x01\n\x0fReadLogsMessage\x12\x10\n\x08\x62\x65gan_ns\x18\x01 \x01(\x03\x12$\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x14.pyswarm.v1.LogChunk\x12*\n\tpositions\x18\x03 \x03(\x0b\x32\x17.pyswarm.v1.LogPosition\x12\x0c\n\x04gone\x18\x04 \x03(\t\x12\x0e\n\x06notice\x18\x05 \x01(\t\"\x13\n\x11ListenLogsRequest\"\xab\x01\n\x08LogOrder\x12\x17\n\x0fsubscription_id\x18\x01 \x01(\t\x12\r\n\x05\x63lose\x18\x02 \x01(\x08\x12\'\n\x07options\x18\x03 \x01(\x0b\x32\x16.pyswarm.v1.LogOptions\x12\"\n\x05tasks\x18\x04 \x03(\x0b\x32\x13.pyswarm.v1.LogTask\x12\x19\n\x0c\x63redit_bytes\x18\x05 \x01(\x03H\x00\x88\x01\x01\x42\x0f\n\r_credit_bytes\"\x83\x01\n\x07LogTask\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x11\n\tcontainer\x18\x02 \x01(\t\x12\x0b\n\x03tty\x18\x03 \x01(\x08\x12\r\n\x05\x65nded\x18\x04 \x01(\x08\x12\r\n\x05whole\x18\x05 \x01(\x08\x12)\n\x08position\x18\x06 \x01(\x0b\x32\x17.pyswarm.v1.LogPosition\"\xb4\x01\n\x12PublishLogsMessage\x12\x17\n\x0fsubscription_id\x18\x01 \x01(\t\x12$\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x14.pyswarm.v1.LogChunk\x12*\n\tpositions\x18\x03 \x03(\x0b\x32\x17.pyswarm.v1.LogPosition\x12\x11\n\tcaught_up\x18\x04 \x01(\x08\x12 \n\x04\x65nds\x18\x05 \x03(\x0b\x32\x12.pyswarm.v1.LogEnd\"*\n\x06LogEnd\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\"\x12\n\x10PublishLogsReply2J\n\x04Logs\x12\x42\n\x04Read\x12\x1b.pyswarm.v1.ReadLogsRequest\x1a\x1b.pyswarm.v1.ReadLogsMessage0\x01\x32\x97\x01\n\tLogBroker\x12?\n\x06Listen\x12\x1d.pyswarm.v1.ListenLogsRequest\x1a\x14.pyswarm.v1.LogOrder0\x01\x12I\n\x07Publish\x12\x1e.pyswarm.v1.PublishLogsMessage\x1a\x1c.pyswarm.v1.PublishLogsReply(\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'pyswarm.proto.v1.logs_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LOGOPTIONS']._serialized_start=43
-  _globals['_LOGOPTIONS']._serialized_end=164
-  _globals['_LOGPOSITION']._serialized_start=166
-  _globals['_LOGPOSITION']._serialized_end=282
-  _globals['_LOGCHUNK']._serialized_start=284
-  _globals['_LOGCHUNK']._serialized_end=364
-  _globals['_READLOGSREQUEST']._serialized_start=367
-  _globals['_READLOGSREQUEST']._serialized_end=524
-  _globals['_READLOGSMESSAGE']._serialized_start=527
-  _globals['_READLOGSMESSAGE']._serialized_end=674
-  _globals['_LISTENLOGSREQUEST']._serialized_start=676
-  _globals['_LISTENLOGSREQUEST']._serialized_end=695
-  _globals['_LOGORDER']._serialized_start=698
-  _globals['_LOGORDER']._serialized_end=869
-  _globals['_LOGTASK']._serialized_start=872
-  _globals['_LOGTASK']._serialized_end=1003
-  _globals['_PUBLISHLOGSMESSAGE']._serialized_start=1006
-  _globals['_PUBLISHLOGSMESSAGE']._serialized_end=1186
-  _globals['_LOGEND']._serialized_start=1188
-  _globals['_LOGEND']._serialized_end=1230
-  _globals['_PUBLISHLOGSREPLY']._serialized_start=1232
-  _globals['_PUBLISHLOGSREPLY']._serialized_end=1250
-  _globals['_LOGS']._serialized_start=1252
-  _globals['_LOGS']._serialized_end=1326
-  _globals['_LOGBROKER']._serialized_start=1329
-  _globals['_LOGBROKER']._serialized_end=1480
+  _globals['_LOGOPTIONS']._serialized_start=44
+  _globals['_LOGOPTIONS']._serialized_end=180
+  _globals['_LOGPOSITION']._serialized_start=182
+  _globals['_LOGPOSITION']._serialized_end=298
+  _globals['_LOGCHUNK']._serialized_start=300
+  _globals['_LOGCHUNK']._serialized_end=399
+  _globals['_READLOGSREQUEST']._serialized_start=402
+  _globals['_READLOGSREQUEST']._serialized_end=601
+  _globals['_REMOVEDLOGS']._serialized_start=603
+  _globals['_REMOVEDLOGS']._serialized_end=645
+  _globals['_READLOGSMESSAGE']._serialized_start=648
+  _globals['_READLOGSMESSAGE']._serialized_end=795
+  _globals['_LISTENLOGSREQUEST']._serialized_start=797
+  _globals['_LISTENLOGSREQUEST']._serialized_end=816
+  _globals['_LOGORDER']._serialized_start=819
+  _globals['_LOGORDER']._serialized_end=990
+  _globals['_LOGTASK']._serialized_start=993
+  _globals['_LOGTASK']._serialized_end=1124
+  _globals['_PUBLISHLOGSMESSAGE']._serialized_start=1127
+  _globals['_PUBLISHLOGSMESSAGE']._serialized_end=1307
+  _globals['_LOGEND']._serialized_start=1309
+  _globals['_LOGEND']._serialized_end=1351
+  _globals['_PUBLISHLOGSREPLY']._serialized_start=1353
+  _globals['_PUBLISHLOGSREPLY']._serialized_end=1371
+  _globals['_LOGS']._serialized_start=1373
+  _globals['_LOGS']._serialized_end=1447
+  _globals['_LOGBROKER']._serialized_start=1450
+  _globals['_LOGBROKER']._serialized_end=1601
 # @@protoc_insertion_point(module_scope)

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class LogOptions(_message.Message):
-    __slots__ = ("follow", "stdout", "stderr", "since", "until", "tail", "details")
+    __slots__ = ("follow", "stdout", "stderr", "since", "until", "tail", "details", "saved")
     FOLLOW_FIELD_NUMBER: _ClassVar[int]
     STDOUT_FIELD_NUMBER: _ClassVar[int]
     STDERR_FIELD_NUMBER: _ClassVar[int]
@@ -15,6 +15,7 @@ class LogOptions(_message.Message):
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     TAIL_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
+    SAVED_FIELD_NUMBER: _ClassVar[int]
     follow: bool
     stdout: bool
     stderr: bool
@@ -22,7 +23,8 @@ class LogOptions(_message.Message):
     until: str
     tail: int
     details: bool
-    def __init__(self, follow: _Optional[bool] = ..., stdout: _Optional[bool] = ..., stderr: _Optional[bool] = ..., since: _Optional[str] = ..., until: _Optional[str] = ..., tail: _Optional[int] = ..., details: _Optional[bool] = ...) -> None: ...
+    saved: bool
+    def __init__(self, follow: _Optional[bool] = ..., stdout: _Optional[bool] = ..., stderr: _Optional[bool] = ..., since: _Optional[str] = ..., until: _Optional[str] = ..., tail: _Optional[int] = ..., details: _Optional[bool] = ..., saved: _Optional[bool] = ...) -> None: ...
 
 class LogPosition(_message.Message):
     __slots__ = ("task_id", "stdout_time", "stdout_count", "stderr_time", "stderr_count")
@@ -39,30 +41,42 @@ class LogPosition(_message.Message):
     def __init__(self, task_id: _Optional[str] = ..., stdout_time: _Optional[bytes] = ..., stdout_count: _Optional[int] = ..., stderr_time: _Optional[bytes] = ..., stderr_count: _Optional[int] = ...) -> None: ...
 
 class LogChunk(_message.Message):
-    __slots__ = ("task_id", "frames", "node_id", "service_id")
+    __slots__ = ("task_id", "frames", "node_id", "service_id", "task_name")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     FRAMES_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SERVICE_ID_FIELD_NUMBER: _ClassVar[int]
+    TASK_NAME_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     frames: bytes
     node_id: str
     service_id: str
-    def __init__(self, task_id: _Optional[str] = ..., frames: _Optional[bytes] = ..., node_id: _Optional[str] = ..., service_id: _Optional[str] = ...) -> None: ...
+    task_name: str
+    def __init__(self, task_id: _Optional[str] = ..., frames: _Optional[bytes] = ..., node_id: _Optional[str] = ..., service_id: _Optional[str] = ..., task_name: _Optional[str] = ...) -> None: ...
 
 class ReadLogsRequest(_message.Message):
-    __slots__ = ("service_id", "task_id", "options", "began_ns", "positions")
+    __slots__ = ("service_id", "task_id", "options", "began_ns", "positions", "removed")
     SERVICE_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     OPTIONS_FIELD_NUMBER: _ClassVar[int]
     BEGAN_NS_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
     service_id: str
     task_id: str
     options: LogOptions
     began_ns: int
     positions: _containers.RepeatedCompositeFieldContainer[LogPosition]
-    def __init__(self, service_id: _Optional[str] = ..., task_id: _Optional[str] = ..., options: _Optional[_Union[LogOptions, _Mapping]] = ..., began_ns: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[LogPosition, _Mapping]]] = ...) -> None: ...
+    removed: RemovedLogs
+    def __init__(self, service_id: _Optional[str] = ..., task_id: _Optional[str] = ..., options: _Optional[_Union[LogOptions, _Mapping]] = ..., began_ns: _Optional[int] = ..., positions: _Optional[_Iterable[_Union[LogPosition, _Mapping]]] = ..., removed: _Optional[_Union[RemovedLogs, _Mapping]] = ...) -> None: ...
+
+class RemovedLogs(_message.Message):
+    __slots__ = ("refs", "stack")
+    REFS_FIELD_NUMBER: _ClassVar[int]
+    STACK_FIELD_NUMBER: _ClassVar[int]
+    refs: _containers.RepeatedScalarFieldContainer[str]
+    stack: str
+    def __init__(self, refs: _Optional[_Iterable[str]] = ..., stack: _Optional[str] = ...) -> None: ...
 
 class ReadLogsMessage(_message.Message):
     __slots__ = ("began_ns", "chunks", "positions", "gone", "notice")

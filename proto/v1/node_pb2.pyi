@@ -1,10 +1,29 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class SaveFormerLogsRequest(_message.Message):
+    __slots__ = ("stacks",)
+    class StacksEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    STACKS_FIELD_NUMBER: _ClassVar[int]
+    stacks: _containers.ScalarMap[str, str]
+    def __init__(self, stacks: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
+class SaveFormerLogsReply(_message.Message):
+    __slots__ = ("failures",)
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    failures: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, failures: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class NodeInfoRequest(_message.Message):
     __slots__ = ()

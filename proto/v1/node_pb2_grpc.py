@@ -115,6 +115,11 @@ class NodeControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesReply.FromString,
                 _registered_method=True)
+        self.SaveFormerLogs = channel.unary_unary(
+                '/pyswarm.v1.NodeControl/SaveFormerLogs',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.SaveFormerLogsRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.SaveFormerLogsReply.FromString,
+                _registered_method=True)
 
 
 class NodeControlServicer:
@@ -227,6 +232,13 @@ class NodeControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SaveFormerLogs(self, request, context):
+        """Saves the logs of containers of Docker Swarm's tasks, before a takeover removes the containers.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodeControlServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -309,6 +321,11 @@ def add_NodeControlServicer_to_server(servicer, server):
                     servicer.PruneVolumes,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesReply.SerializeToString,
+            ),
+            'SaveFormerLogs': grpc.unary_unary_rpc_method_handler(
+                    servicer.SaveFormerLogs,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.SaveFormerLogsRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_node__pb2.SaveFormerLogsReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -744,6 +761,33 @@ class NodeControl:
             '/pyswarm.v1.NodeControl/PruneVolumes',
             pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_node__pb2.PruneHostVolumesReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SaveFormerLogs(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.NodeControl/SaveFormerLogs',
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.SaveFormerLogsRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_node__pb2.SaveFormerLogsReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -68,6 +68,7 @@ import of_replacements
 import of_replication
 import of_revocation
 import of_routed
+import of_saved_logs
 import of_scheduler
 import of_sidecars
 import of_sizes
@@ -162,6 +163,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_proxy_process.MUTANTS,
     *of_proxy_requests.MUTANTS,
     *of_recovery_order.MUTANTS,
+    *of_saved_logs.MUTANTS,
     *of_project_images.MUTANTS,
     *of_start_waits.MUTANTS,
     *of_update_order.MUTANTS,

@@ -17,6 +17,8 @@ from soak.growth import Sample
 from support.cluster import Cluster
 from support.lab import LabFailure
 
+from pyswarm.agent.agent import SAVED_LOGS
+
 Figures = Iterator[tuple[str, float]]
 
 MIB = 1 << 20
@@ -100,6 +102,7 @@ def _directories(host: LabHost) -> Figures:
         # The ballast grows to a fixed size in the first 16 minutes.
         if directory not in (data / "manager", data / "manager/.ballast"):
             yield from _size(f"data/{directory.relative_to(data)}", directory)
+    yield from _size("saved logs", data / "agent" / SAVED_LOGS)
     for directory in sorted(path for path in host.folder.glob("pyswarm-volumes/*") if path.is_dir()):
         yield from _size(f"volumes/{directory.name}", directory)
     yield from _size("run directory", host.run_dir)

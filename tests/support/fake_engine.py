@@ -3,7 +3,7 @@
 import asyncio
 import socket
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 
 import msgspec
 
@@ -99,6 +99,7 @@ class FakeEngine:
         self.unreadable: set[str] = set()
         #: What stopped the containers that did not end by themselves, by name.
         self.interruptions: dict[str, str] = {}
+        self.before_removal: Callable[[str], Awaitable[None]] | None = None
         self._tick = 0
         self._log_event = asyncio.Event()
         self._streams: list[asyncio.Queue[EngineEvent | None]] = []
@@ -381,6 +382,8 @@ class FakeEngine:
             self.exit(found, 128 + signal)
 
     async def remove(self, name: str, *, with_volumes: bool = False) -> None:
+        if self.before_removal is not None:
+            await self.before_removal(name)
         await self._asked("remove", name)
         try:
             found = self._name(name)

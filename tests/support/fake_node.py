@@ -1,5 +1,7 @@
 """The daemon of a host, as the gateway sees it."""
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
 from pyswarm.common.errors import (
@@ -59,6 +61,9 @@ class FakeNode:
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:
         return self.removal_check
+
+    async def save_former_logs(self, stacks: Mapping[str, str]) -> list[str]:
+        return []
 
     async def task_volumes(self) -> frozenset[str]:
         if isinstance(self.mounted_volumes, PyswarmError):

@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -37,6 +38,7 @@ from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.nodes import RaftMembers
+from pyswarm.manager.control.saved_logs import find_saved
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.monitoring.events import EventFeed, EventsServicer
 from pyswarm.manager.monitoring.status.collector import StatusCollector
@@ -236,7 +238,9 @@ class TestCluster:
         links = EngineLinks(store, SystemClock())
         engines = EngineSockets(links, Path(tempfile.mkdtemp(prefix="pyswarm-engines-")))
         usage = UsageLoop(store, SystemClock(), queries)
-        logs = LogBroker(store, raft, clock=SystemClock(), collectors=collectors)
+        logs = LogBroker(
+            store, raft, partial(find_saved, store, queries), clock=SystemClock(), collectors=collectors
+        )
         status = StatusCollector(
             store,
             raft,

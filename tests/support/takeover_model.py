@@ -16,7 +16,7 @@ from pyswarm.cli.provision.takeover.inventory import HostFacts
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.record import Record, decode_record
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.common.docker.labels import TASK_ID_LABEL
+from pyswarm.common.docker.labels import SERVICE_ID_LABEL, TASK_ID_LABEL
 
 HOSTS = ("h1", "h2", "h3")
 #: The host of each replica's data, by service and slot.
@@ -87,6 +87,8 @@ class Site:
         self.docker.services = {"db": service("db", "data"), "shards": service("shards", "s{{.Task.Slot}}", 3)}
         self.records: dict[str, bytes] = {}
         self.saved: dict[str, Swarm] = {}
+        #: The IDs of the tasks whose logs the hosts have saved.
+        self.saved_logs: set[str] = set()
         #: The content of every host's ``daemon.json``.
         self.engine_settings: dict[str, object] = {}
         self.owners: dict[str, str] = {}
@@ -165,7 +167,13 @@ class _Api:
             "/volumes": {"Volumes": []},
             "/networks": [],
             "/containers/json": [
-                {"Names": [t["ID"]], "Labels": {TASK_ID_LABEL: t["ID"]}, "State": "running", "Mounts": []}
+                {
+                    "Id": t["ID"],
+                    "Names": [t["ID"]],
+                    "Labels": {TASK_ID_LABEL: t["ID"], SERVICE_ID_LABEL: t["ServiceID"]},
+                    "State": "running",
+                    "Mounts": [],
+                }
                 for t in tasks
                 if (t["NodeID"], t["DesiredState"]) == (host, "running")
             ],
@@ -212,6 +220,9 @@ class _Api:
                 swarm.hosts.discard(host)
             case ["nodes" | "services" as kind, key, "update"]:
                 getattr(swarm, kind)[key]["Spec"] = body
+            case ["pyswarm", "move-in", "logs"]:
+                self._site.saved_logs |= body["Stacks"].keys()
+                return {"Failures": []}
             case ["pyswarm", "move-in", "services", key]:
                 assert swarm.homes is not None
                 prepared = {"Spec": {**body["Spec"], "EndpointSpec": {"Mode": "dnsrr"}}}

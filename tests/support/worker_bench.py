@@ -28,6 +28,7 @@ from support.agents import RememberingOverlay
 from support.deadline import Deadline
 from support.fake_engine import FakeEngine
 from support.fake_folders import FakeFolders
+from support.saved_logs import saved_logs
 from support.sized_volumes import plain_volumes
 from support.virtual_clock import VirtualClock
 
@@ -61,7 +62,7 @@ class WorkerBench:
         self._writing = TaskGroupOwner("test")
         self.journal = TaskJournal(TaskDB(folder / DATABASE), self.clock, self._writing)
         metrics = AgentMetrics(self.collectors)
-        self.logs = LogFeed(engine, self.clock)
+        self.logs = LogFeed(engine, saved_logs(), self.clock)
         self.task_use = TaskUseRecord(engine, folder / TASK_VOLUMES)
         self.worker: Worker = Worker(
             node_id=NODE,

@@ -354,6 +354,7 @@ class SwarmExtras(TypedDict, total=False):
     VolumeTrash: int
     DrillEvery: int
     ImageCheckEvery: int
+    SavedLogs: int
 
 
 class Policy(TypedDict, total=False):

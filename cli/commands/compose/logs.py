@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING
 
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.project import project_name
+from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.current.deployed import deployed_services
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
-from pyswarm.cli.tasks.log_stream import MOMENT, LogLines, LogOrigin, log_options, received
+from pyswarm.cli.tasks.log_stream import MOMENT, LogLines, LogOrigin, log_options, received, removed_logs
 from pyswarm.cli.tasks.running import node_names
 from pyswarm.cli.tasks.states import slot_of
 from pyswarm.common.docker.log_frames import SYSTEM
@@ -46,8 +49,12 @@ def logs(
     timestamps: bool,
     until: str | None,
 ) -> None:
-    """Show the output of the project's services, from all nodes."""
-    services = deployed_services(client, project_name(), names)
+    """Show the output of the project's services, from all nodes.
+
+    The saved logs of removed tasks and services are shown with --since.
+    """
+    project = project_name()
+    services = _existing(client, project, names) if since else deployed_services(client, project, names)
     switches = {
         "stdout": True,
         "stderr": True,
@@ -60,13 +67,30 @@ def logs(
         *((name, "1") for name, is_on in switches.items() if is_on),
         *((name, value) for name, value in (("since", since), ("until", until), ("tail", tail)) if value),
     ]
+    if since:
+        query += [
+            ("saved", "1"),
+            ("stack", project),
+            *(("removed", service_name(project, name)) for name in names),
+        ]
     is_colored = not (no_color or os.environ.get("NO_COLOR")) and sys.stdout.isatty()
     with closing(Client(client.host)) as streaming:
-        prefixes = _Prefixes(client, services, is_colored=is_colored)
+        prefixes = _Prefixes(client, project, services, is_colored=is_colored)
         lines = LogLines(None if no_log_prefix else prefixes.of, timestamps=timestamps, prefix_first=True)
-        for data in received(streaming, streaming.stream("/pyswarm/logs", query)):
+        if services:
+            reply = streaming.stream("/pyswarm/logs", query)
+        else:
+            reply = removed_logs(streaming, query, f"project {project} has no such services in the swarm")
+        for data in received(streaming, reply):
             for stream, text in lines.of(data):
                 write_bytes(sys.stderr if stream == SYSTEM else sys.stdout, text)
+
+
+def _existing(client: Client, project: str, names: Sequence[str]) -> dict[str, Service]:
+    """Returns those of the named services that exist, or else all of the project's, by their short names."""
+    found = {s["Spec"]["Name"].removeprefix(f"{project}_"): s for s in listed(client, "services", project)}
+    keys = {name: service_name(project, name).removeprefix(f"{project}_") for name in names or sorted(found)}
+    return {name: found[key] for name, key in keys.items() if key in found}
 
 
 class _Prefixes:
@@ -74,18 +98,25 @@ class _Prefixes:
     global service's task on the node h2.
     """
 
-    def __init__(self, client: Client, services: dict[str, Service], *, is_colored: bool) -> None:
+    def __init__(self, client: Client, project: str, services: dict[str, Service], *, is_colored: bool) -> None:
         self._client = client
+        self._project = project
         self._is_colored = is_colored
         self._services = {service["ID"]: name for name, service in services.items()}
         self._nodes = node_names(client)
-        tasks = client.listed("tasks", {"service": list(self._services)})
+        tasks = client.listed("tasks", {"service": list(self._services)}) if services else []
         self._names = {task["ID"]: self._name(task) for task in tasks}
         self._width = max(map(len, self._names.values()), default=0)
 
     def of(self, origin: LogOrigin) -> str:
         """Returns the prefix for the log lines of the task ``origin``."""
-        name = self._names.get(origin.task_id) or self._name_of_new(origin)
+        if origin.service_name:
+            service = self._services.setdefault(
+                origin.service_id, origin.service_name.removeprefix(f"{self._project}_")
+            )
+            name = escaped(f"{service}-{self._nodes.get(origin.slot, origin.slot)}")
+        else:
+            name = self._names.get(origin.task_id) or self._name_of_new(origin)
         self._width = max(self._width, len(name))
         prefix = f"{name:{self._width}}  | "
         color = _COLORS[list(self._services).index(origin.service_id) % len(_COLORS)]

@@ -14,14 +14,14 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
 from pyswarm.cli.specs.mode import completions_of, mode_of
-from pyswarm.cli.tasks.log_stream import LogLines, LogOrigin, log_options, received
-from pyswarm.cli.tasks.running import service_or_task
+from pyswarm.cli.tasks.log_stream import LogLines, LogOrigin, log_options, received, removed_logs
+from pyswarm.cli.tasks.running import NoSuchServiceOrTask, service_or_task
 from pyswarm.cli.tasks.states import slot_of
 from pyswarm.common.docker.log_frames import STDOUT
 from pyswarm.common.text import escaped, is_number
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Task
+    from pyswarm.cli.api.http import HttpReply
     from pyswarm.cli.api.types.specs import ServiceSpec
 
 
@@ -48,12 +48,10 @@ def logs(
     tail: str,
     timestamps: bool,
 ) -> None:
-    """Fetch the logs of a service or task."""
-    kind, found = service_or_task(client, target)
-    spec = found["Spec"]
-    tty = bool((spec["TaskTemplate"] if kind == "services" else spec)["ContainerSpec"].get("TTY"))
-    if tty and not raw:
-        raise CliError("tty service logs only supported with --raw")
+    """Fetch the logs of a service or task.
+
+    The saved logs of removed tasks and services are shown with --since, or for a task's ID.
+    """
     query = {
         "stdout": "1",
         "stderr": "1",
@@ -64,18 +62,17 @@ def logs(
         "follow": str(int(follow)),
         **({"since": since} if since else {}),
     }
-    reply = client.stream(f"/{kind}/{quote(found['ID'], safe='')}/logs", query)
-    if tty:
+    reply, is_framed, width = _open(client, target, query, raw=raw)
+    if not is_framed:
         for data in received(client, reply):
             write_bytes(sys.stdout, data)
         return
-    width = _width(kind, found)
     names = _PrefixNames(
         Client(client.host), width, resolve=not no_resolve, task_ids=not no_task_ids, trunc=not no_trunc
     )
 
     def prefix(origin: LogOrigin) -> str:
-        name = names.of(origin.node_id, origin.service_id, origin.task_id)
+        name = names.of(origin)
         pairs = (
             ",".join(f"{key}={value}" for key, value in sorted(origin.details.items())) + " " if details else ""
         )
@@ -87,23 +84,39 @@ def logs(
             write_bytes(sys.stdout if stream == STDOUT else sys.stderr, text)
 
 
+def _open(client: Client, target: str, query: dict[str, str], *, raw: bool) -> tuple[HttpReply, bool, int]:
+    """Opens the log of a service or task, which may have been removed. Returns the stream, whether the stream has
+    Docker's frames, and the width of the replicas' numbers.
+    """
+    try:
+        kind, found = service_or_task(client, target)
+    except NoSuchServiceOrTask as exc:
+        return removed_logs(client, [*query.items(), ("removed", target)], str(exc)), True, 1
+    spec, width = found["Spec"], _width(kind, found)
+    tty = bool((spec["TaskTemplate"] if kind == "services" else spec)["ContainerSpec"].get("TTY"))
+    if tty and not raw:
+        raise CliError("tty service logs only supported with --raw")
+    if kind == "services" and "since" in query:
+        return client.stream("/pyswarm/logs", {**query, "service": found["ID"], "saved": "1"}), True, width
+    return client.stream(f"/{kind}/{quote(found['ID'], safe='')}/logs", query), not tty, width
+
+
 def _width(kind: str, found: Any) -> int:
     """Returns the number of digits of the largest replica number (the 3 in ``web.3``) of the service ``found``, or
     of the task's own number if ``kind`` is ``tasks``. The prefixes of log lines are padded to it.
     """
     if kind == "tasks":
-        return len(_slot(found))
+        return len(_number(slot_of(found)))
     spec: ServiceSpec = found["Spec"]
     if mode_of(spec) == "replicated-job":
         return len(str(max(completions_of(spec) - 1, 0)))
     return len(str((spec["Mode"].get("Replicated") or {}).get("Replicas", 0)))
 
 
-def _slot(task: Task) -> str:
-    """Returns a task's replica number (the 3 in ``web.3``) as text; "0" for a global service, whose tasks are
+def _number(slot: str) -> str:
+    """Returns a slot's replica number (the 3 in ``web.3``) as text; "0" for a global service, whose tasks are
     identified by their node.
     """
-    slot = slot_of(task)
     return slot if is_number(slot) else "0"
 
 
@@ -118,13 +131,17 @@ class _PrefixNames:
         self._trunc = trunc
         self._known: dict[tuple[str, str], str] = {}
 
-    def of(self, node_id: str, service_id: str, task_id: str) -> str:
+    def of(self, origin: LogOrigin) -> str:
         """Returns the padded name of a task for the prefix of its log lines. Ids stand in for a service or node
         that no longer exists.
         """
-        service = self._name("services", service_id, lambda s: s["Spec"]["Name"])
-        node = self._name("nodes", node_id, node_display_name)
-        slot = self._slot(task_id)
+        task_id = origin.task_id
+        if origin.service_name and self._resolve:
+            service = origin.service_name
+        else:
+            service = self._name("services", origin.service_id, lambda s: s["Spec"]["Name"])
+        node = self._name("nodes", origin.node_id, node_display_name)
+        slot = _number(origin.slot) if origin.slot else self._slot(task_id)
         task = f"{service}.{slot}" + (f".{truncated_id(task_id, not self._trunc)}" if self._task_ids else "")
         return escaped(f"{task}@{node}") + " " * (self._width - len(slot))
 
@@ -137,7 +154,7 @@ class _PrefixNames:
         return known
 
     def _slot(self, task_id: str) -> str:
-        return self._ask("tasks", task_id, _slot, "?")
+        return self._ask("tasks", task_id, lambda task: _number(slot_of(task)), "?")
 
     def _ask(self, kind: str, ref: str, read: Any, otherwise: str) -> str:
         """Fetches an object and returns what ``read`` takes from it, or ``otherwise`` if the object does not

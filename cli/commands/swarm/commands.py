@@ -25,6 +25,7 @@ from pyswarm.cli.specs.https import apply_https, given_https, https_options
 from pyswarm.cli.specs.image_checks import apply_image_check_interval, image_check_option
 from pyswarm.cli.specs.ipv6_ports import apply_ipv6_ports, changed_port_lines, has_ipv6_ports
 from pyswarm.cli.specs.large_backups import apply_large_backups, large_backup_options
+from pyswarm.cli.specs.saved_logs import apply_saved_logs, saved_logs_option
 from pyswarm.cli.specs.values import LOG_OPTION
 from pyswarm.cli.specs.volume_trash import apply_volume_trash, trash_option
 from pyswarm.common.command_lines import command_line, option
@@ -319,6 +320,7 @@ def leave(client: Client, force: bool) -> None:
 @large_backup_options
 @_log_driver_options
 @_raft_options
+@saved_logs_option
 @click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot")
 @backup_option(is_new_swarm=False)
 @trash_option
@@ -341,6 +343,7 @@ def update(client: Client, **given: Any) -> None:
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
     apply_ipv6_ports(spec, given["ipv6_ports"])
     apply_volume_trash(spec, given["volume_trash"])
+    apply_saved_logs(spec, given["saved_logs"])
     apply_drill_interval(spec, given["drill_every"])
     apply_image_check_interval(spec, given["image_check_every"])
     autolock = given["autolock"]

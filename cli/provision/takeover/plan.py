@@ -89,7 +89,7 @@ def differences(survey: Survey, inventory: Inventory) -> Iterator[str]:
         if names := host.removed_on_restart:
             yield f"An undo is refused while {abridged(names)} on {host.hostname} runs, which has --rm."
     if any(service.running for service in services):
-        yield "The logs that the services' containers have written so far are lost. Save those that you need."
+        yield "The last megabyte of each container's log is saved, and 'pyswarm service logs --since' shows it."
     if (inventory.swarm["Spec"].get("CAConfig") or {}).get("ExternalCAs"):
         yield "The new swarm has a CA of its own, and does not use the external one."
 

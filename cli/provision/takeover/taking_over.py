@@ -45,6 +45,7 @@ from pyswarm.cli.provision.takeover.record import (
     is_open,
     starts_over,
 )
+from pyswarm.cli.provision.takeover.saved_logs import save_logs
 from pyswarm.cli.provision.takeover.secrets import read_secrets
 from pyswarm.cli.provision.takeover.survey import (
     find_logins,
@@ -286,10 +287,13 @@ class TakingOver:
             raise
 
     def _stop(self) -> None:
+        # The services still run, so this costs no downtime. A short task history would lose the containers below.
+        save_logs(self._journal)
         actions.disconnect(self._journal, self._journal.inventory.attachments)
         actions.drain(self._journal, self._journal.docker, self._journal.inventory.services)
 
     def _save(self) -> None:
+        save_logs(self._journal)
         self._journal.each(lambda machine, member: machine.save_state(member.data_root))
 
     def _leave(self) -> None:

@@ -38,7 +38,7 @@ from pyswarm.common.types import (
     ServiceSpec,
 )
 from pyswarm.common.types.base import docker_name
-from pyswarm.common.volumes.settings import parse_interval, parse_trash_duration
+from pyswarm.common.volumes.settings import parse_interval, parse_retention
 from pyswarm.manager.access import policy
 from pyswarm.manager.control.validate.container import check_container
 from pyswarm.manager.control.validate.domain_labels import check_domains
@@ -197,9 +197,13 @@ def check_cluster(spec: ClusterSpec) -> None:
     if not 0 < spec.pyswarm.large_data_bytes < 2**63:
         raise InvalidArgument("invalid size of large data: it must be a positive number of bytes")
     try:
-        parse_trash_duration(f"{spec.pyswarm.volume_trash_s}s")
+        parse_retention(f"{spec.pyswarm.volume_trash_s}s", "no trash")
     except ValueError as exc:
         raise InvalidArgument(f"invalid duration of the volume trash: it must be {exc}") from exc
+    try:
+        parse_retention(f"{spec.pyswarm.saved_logs_s}s", "no saved logs")
+    except ValueError as exc:
+        raise InvalidArgument(f"invalid duration of saved logs: it must be {exc}") from exc
     try:
         parse_interval(f"{spec.pyswarm.drill_every_s}s")
     except ValueError as exc:

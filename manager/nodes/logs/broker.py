@@ -5,7 +5,7 @@ leader, and say how far it had read.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -19,6 +19,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_lea
 from pyswarm.manager.consensus.state import Event, Store, Watch
 from pyswarm.manager.nodes.logs.nodefeed import NodeFeed
 from pyswarm.manager.nodes.logs.subscription import LogSubscription
+from pyswarm.manager.nodes.logs.target import FoundLogs
 from pyswarm.manager.nodes.queries.nodestreams import NodeStreams
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -31,12 +32,21 @@ FIRST_WORD_S = 10.0
 
 class LogBroker:
     """Relays container logs from nodes to readers, on the leader. Unless ``run`` is running, every call raises
-    NotLeader.
+    NotLeader. ``find_saved`` returns the saved logs that a reader asks for and may see.
     """
 
-    def __init__(self, store: Store, raft: RaftLeadership, *, clock: Clock, collectors: CollectorRegistry) -> None:
+    def __init__(
+        self,
+        store: Store,
+        raft: RaftLeadership,
+        find_saved: Callable[[pb.ReadLogsRequest], Awaitable[FoundLogs]],
+        *,
+        clock: Clock,
+        collectors: CollectorRegistry,
+    ) -> None:
         self._store = store
         self._raft = raft
+        self._find_saved = find_saved
         self._clock = clock
         self._subscriptions: dict[str, LogSubscription] = {}
         self._readers = Quota(LOG_READERS)
@@ -106,8 +116,9 @@ class LogBroker:
         await self._raft.read_barrier()
         self._streams.require_leading()
         with self._readers.slot(ORIGIN.get()):
+            saved = await self._find_saved(request)
             subscription = LogSubscription(
-                request, lambda: self._store.view, clock=self._clock, notify=self._streams.notify
+                request, lambda: self._store.view, saved=saved, clock=self._clock, notify=self._streams.notify
             )
             self._subscriptions[subscription.id] = subscription
             self._reading.set()

@@ -15,7 +15,6 @@ from pyswarm.common.docker.log_merge import Chunk
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import one_line
-from pyswarm.common.types import Task
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -58,8 +57,11 @@ class BacklogEnd:
 class OrderedTask:
     """A task whose log was requested from a node, with the position up to which the log has arrived."""
 
-    task: Task
-    whole: bool
+    task_id: str
+    service_id: str
+    container: str
+    tty: bool
+    whole: bool = False
     cursor: Cursor = field(default_factory=Cursor)
     #: Whether no container of the task will be started any more.
     ended: bool = False
@@ -67,16 +69,18 @@ class OrderedTask:
     gone: bool = False
     #: Whether the node has sent the whole log.
     finished: bool = False
+    #: Whether the task is known only from its saved log.
+    is_saved: bool = False
 
     def message(self) -> pb.LogTask:
         """Returns the protobuf message that asks the node for this task's log, from the current position on."""
         return pb.LogTask(
-            task_id=self.task.id,
-            container=self.task.container_name,
-            tty=self.task.spec.container_spec.tty,
+            task_id=self.task_id,
+            container=self.container,
+            tty=self.tty,
             ended=self.ended,
             whole=self.whole,
-            position=position_of(self.task.id, self.cursor) if self.cursor else None,
+            position=position_of(self.task_id, self.cursor) if self.cursor else None,
         )
 
 
@@ -113,8 +117,8 @@ class NodeFeed:
 
     def order(self, ordered: OrderedTask) -> None:
         """Asks the node for the log of one more task."""
-        self.tasks[ordered.task.id] = ordered
-        self._tell(ordered.task.id)
+        self.tasks[ordered.task_id] = ordered
+        self._tell(ordered.task_id)
 
     def end(self, task_id: str, *, gone: bool) -> None:
         """Records that a task has ended, and tells the node. ``gone`` means that the store no longer has the
@@ -123,7 +127,8 @@ class NodeFeed:
         ordered = self.tasks.get(task_id)
         if ordered is None:
             return
-        ordered.gone = ordered.gone or gone
+        # The reader keeps its position in a saved log, which would otherwise be sent again after a break.
+        ordered.gone = ordered.gone or (gone and not ordered.is_saved)
         if not ordered.ended:
             ordered.ended = True
             self._tell(task_id)

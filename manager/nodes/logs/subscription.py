@@ -16,7 +16,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.nodes.logs.nodefeed import BacklogEnd, FeedState, NodeFeed
-from pyswarm.manager.nodes.logs.target import LogTarget
+from pyswarm.manager.nodes.logs.target import NO_LOGS, FoundLogs, LogTarget
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 log = get_logger("logs")
@@ -33,11 +33,18 @@ class LogSubscription:
     """One reader's request for logs: merges the lines from all nodes into the messages for that reader.
 
     ``view`` returns the store's current state. ``notify`` is called with the ID of a node for which a request for
-    logs is waiting to be sent. Raises NotFound if the store has no such service or task.
+    logs is waiting to be sent. ``saved`` are the saved logs to read besides those of the store's tasks. Raises
+    NotFound if the store has no such service or task.
     """
 
     def __init__(
-        self, request: pb.ReadLogsRequest, view: Callable[[], View], *, clock: Clock, notify: Callable[[str], None]
+        self,
+        request: pb.ReadLogsRequest,
+        view: Callable[[], View],
+        *,
+        clock: Clock,
+        notify: Callable[[str], None],
+        saved: FoundLogs = NO_LOGS,
     ) -> None:
         self.id = new_id()
         self._view = view
@@ -45,7 +52,9 @@ class LogSubscription:
         self._wakeup = asyncio.Event()
         self._began_ns = request.began_ns or round(clock.now() * 1e9)
         self._error: PyswarmError | None = None
-        self.target = LogTarget(request, view(), began_ns=self._began_ns, changed=self._wakeup.set, notify=notify)
+        self.target = LogTarget(
+            request, view(), saved, began_ns=self._began_ns, changed=self._wakeup.set, notify=notify
+        )
         self._merge: Merge | None = Merge(self.target.feeds)
         self._owed_since_s: dict[str, float] = {}
 
@@ -116,11 +125,13 @@ class LogSubscription:
             chunks += taken
             size_bytes += sum(len(chunk.frames) + _CHUNK_OVERHEAD_BYTES for chunk in taken)
         for chunk in joined(chunks):
+            ordered = self.target.ordered(chunk.task_id)
             message.chunks.add(
                 task_id=chunk.task_id,
                 frames=chunk.frames,
                 node_id=self.target.node_of(chunk.task_id),
-                service_id=self.target.service_of(chunk.task_id),
+                service_id=ordered.service_id,
+                task_name=ordered.container.rpartition(".")[0] if ordered.is_saved else "",
             )
         if self._merge is None:
             message.gone.extend(self.target.forget_gone())

@@ -553,6 +553,7 @@ class Dispatcher:
             root_ca=roots_for(cluster, node),
             nat_warning=unencrypted_warning(node.underlay_addr, session.public_addr) if is_cut_off else "",
             daily_backup_elsewhere=self._has_daily_backup_elsewhere(node.id),
+            saved_logs_s=cluster.spec.pyswarm.saved_logs_s,
             volumes=pb.VolumeOrders(
                 trash_s=cluster.spec.pyswarm.volume_trash_s,
                 recorded=sorted(v.spec.name for v in view.volumes.by_node(node.id) if may_lack_label(v)),

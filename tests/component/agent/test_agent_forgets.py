@@ -10,6 +10,7 @@ from support.agents import until
 from support.fake_engine import FakeEngine
 from support.fake_images import a_configuration
 from support.held import most_held
+from support.saved_logs import saved_logs
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine.client import EngineClient
@@ -38,7 +39,9 @@ async def test_following_a_crash_loop_forgets_old_tasks_but_begins_no_recent_one
     leader, options = Leader(), pb.LogOptions(stdout=True, follow=True, tail=-1)
     tasks = [pb.LogTask(task_id=f"t{n}", container=f"web.1.t{n}", ended=True) for n in range(MAX_ENDED + 50)]
     order = pb.LogOrder(options=options, tasks=tasks[:-1])
-    subscription = Subscription(order, engine=FakeEngine(), notifier=LogNotifier(), clock=VirtualClock())
+    subscription = Subscription(
+        order, engine=FakeEngine(), saved=saved_logs(), notifier=LogNotifier(), clock=VirtualClock()
+    )
     running = asyncio.create_task(subscription.run(leader))
     try:
         await until(lambda: len(leader.ended) == len(tasks) - 1, "all logs end")

@@ -1,10 +1,12 @@
 """Service logs through the API and the clients, in Docker's format, and complete after broken connections."""
 
 import asyncio
+import json
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from urllib.request import Request, urlopen
 
 import aiohttp
 import pytest
@@ -12,9 +14,12 @@ from support.env import require_binary
 from support.gateway_fakes import Rig, run, running_gateway
 from support.virtual_clock import VirtualClock
 
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
+from pyswarm.cli.dashboard.server import DashboardServer
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
-from pyswarm.common.errors import NotFound, NotLeader, PermissionDenied, Unavailable
+from pyswarm.common.errors import InvalidArgument, NotFound, NotLeader, PermissionDenied, Unavailable
 from pyswarm.common.types import ContainerSpec, ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
 from pyswarm.gateway.streams.logs import MAX_UNFINISHED_BYTES, OPEN_TIMEOUT_S, RECONNECT_TIMEOUT_S, LogStream
 from pyswarm.proto.logs import cursor_of, position_of
@@ -298,6 +303,7 @@ async def test_a_line_without_an_end_is_sent_in_pieces(logs: Logs) -> None:
 
 @pytest.mark.parametrize("program", ["pyswarm", "docker"])
 async def test_both_clients_explain_an_unknown_service_and_a_terminals_log(logs: Logs, program: str) -> None:
+    logs.script([NotFound("no such task or service: nobody")])
     code, _, err = await client(logs, program, "nobody")
     assert code == 1
     assert "no such task or service: nobody" in err
@@ -328,6 +334,55 @@ async def test_compose_logs_reads_all_services_of_a_project_in_one_stream(logs: 
     assert await compose_logs("web") == (1, "", "Error: no such service: web. Project shop has db, web-test\n")
     assert (await logs.get("/pyswarm/logs?stdout=1"))[0] == 400
     assert (await logs.get("/pyswarm/logs?stdout=1&service=shop_db&service=nobody"))[0] == 404
+
+
+def saved_line(node_id: str) -> pb.LogChunk:
+    """Returns a line of a task of the service ``shop_old``, which has been removed."""
+    frames = frame(STDOUT, at(1) + b"  it crashed\n")
+    return pb.LogChunk(
+        task_id="t" * 25, service_id="s" * 25, node_id=node_id, task_name="shop_old.3", frames=frames
+    )
+
+
+async def test_only_pyswarm_asks_for_the_saved_logs_of_a_service_and_only_with_since(logs: Logs) -> None:
+    await logs.create()
+    for program, argv in (("pyswarm", []), ("docker", ["--since=1h"]), ("pyswarm", ["--since=0"])):
+        logs.script([BEGAN])
+        assert (await client(logs, program, *argv, "web"))[0] == 0
+    asked = [(request.options.saved, bool(request.options.since)) for request in logs.requests]
+    assert asked == [(False, False), (False, True), (True, True)]
+
+
+async def test_the_lines_of_a_removed_service_have_its_name(logs: Logs) -> None:
+    line = saved_line(logs.rig.control.add_node("h7").id)
+    logs.script([BEGAN, line])
+    assert await client(logs, "pyswarm", "t" * 12) == (0, f"shop_old.3.{'t' * 12}@h7    | it crashed\n", "")
+    assert logs.requests[-1].removed == pb.RemovedLogs(refs=["t" * 12])
+
+    compose_logs = ("pyswarm", "compose", "-p", "shop", "logs", "--since=1h", "old")
+    logs.script([BEGAN, line])
+    assert await run(*compose_logs, PYSWARM_HOST=logs.rig.host) == (0, "old-3  | it crashed\n", "")
+    assert logs.requests[-1].removed == pb.RemovedLogs(refs=["shop_old"], stack="shop")
+
+
+@pytest.mark.parametrize("query", ["task=tttttttttttt", "service=shop_old&since=1h", "stack=shop&since=1h"])
+async def test_the_dashboard_shows_saved_logs(logs: Logs, query: str) -> None:
+    def read(server: DashboardServer) -> list[Any]:
+        url = f"http://127.0.0.1:{server.server_address[1]}/api/logs?{query}"
+        with urlopen(Request(url, headers={"Authorization": f"Bearer {server.token}"}), timeout=30) as reply:
+            return [json.loads(line) for line in reply if line.strip()]
+
+    logs.script([BEGAN, saved_line(logs.rig.control.add_node("h7").id)])
+    with DashboardServer(DaemonHost(DaemonEndpoint(logs.rig.host)), 0) as server:
+        _, values = await asyncio.gather(asyncio.to_thread(server.handle_request), asyncio.to_thread(read, server))
+    assert (values[1]["Name"], values[1]["Node"], values[2][-1]) == ("shop_old.3", "h7", "it crashed")
+    assert logs.requests[-1].HasField("removed")
+
+
+async def test_a_leader_without_saved_logs_still_sends_the_logs_of_a_projects_services(logs: Logs) -> None:
+    await logs.create()
+    logs.script([InvalidArgument("logs are those of a service or of a task")], [BEGAN, logs.chunk(1, (1, "up\n"))])
+    assert await logs.get("/pyswarm/logs?stdout=1&since=1&stack=shop&service=web") == (200, frame(STDOUT, b"up\n"))
 
 
 async def test_pyswarm_prints_a_notice_within_a_log_without_failing(logs: Logs) -> None:

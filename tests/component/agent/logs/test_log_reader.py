@@ -7,6 +7,7 @@ from contextlib import aclosing
 import pytest
 from support.agents import a_task, until
 from support.fake_engine import FakeEngine
+from support.saved_logs import saved_logs
 from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import LogsUnreadable
@@ -52,6 +53,7 @@ class Rig:
             pb.LogOptions(**wanted),  # type: ignore[arg-type]
             cursor or Cursor(),
             engine=self.engine,
+            saved=saved_logs(),
             notifier=self.notifier,
             clock=self.clock,
         )

@@ -24,6 +24,7 @@ SETTINGS = {
         "--log-driver local": "Log Driver: local",
         "--log-opt max-size=1m --log-driver local": "max-size",
         "--max-snapshots 3": "Retain: 3",
+        "--saved-logs 2d": "Saved Logs: 2d",
         "--snapshot-interval 777": "Interval: 777",
         "--task-history-limit 9": "Limit: 9",
         "--trusted-proxy " + ",".join(f"192.0.2.{host}/32" for host in range(9)): "192.0.2.8",

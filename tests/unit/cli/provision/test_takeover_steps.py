@@ -395,3 +395,10 @@ def test_only_paths_with_content_count(tmp_path: Path) -> None:
         (tmp_path / name).mkdir(parents=True)
     paths = [str(tmp_path / name) for name in ("empty", "has files", "missing")]
     assert LocalMachine(tmp_path).filled_among(paths) == {paths[1]}
+
+
+def test_the_logs_are_saved_before_docker_swarm_stops_its_tasks() -> None:
+    site = Site()
+    task_ids = {task["ID"] for task in site.docker.tasks}
+    take_over(site.machines)
+    assert site.saved_logs == task_ids

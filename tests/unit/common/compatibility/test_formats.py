@@ -38,6 +38,7 @@ from pyswarm.common.types import (
     User,
 )
 from pyswarm.common.types.backup_store import BackupStores
+from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.service import Canaries, ServiceExtras
 from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.consensus.state.machine import Machine
@@ -166,6 +167,13 @@ def test_the_encoding_of_logins_at_registries_has_not_changed() -> None:
     )
     cluster = Cluster(id="c1", registries=(login,))
     golden = (GOLDEN / "cluster_registries_v2.hex").read_text().strip()
+    assert is_encoded_as(entry.encode_object(cluster), golden)
+    assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
+
+
+def test_the_encoding_of_the_setting_for_saved_logs_has_not_changed() -> None:
+    cluster = Cluster(id="c1", spec=ClusterSpec(pyswarm=ClusterExtras(saved_logs_s=0)))
+    golden = (GOLDEN / "saved_logs_v10.hex").read_text().strip()
     assert is_encoded_as(entry.encode_object(cluster), golden)
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
 

@@ -15,6 +15,7 @@ from support.agents import a_task, until
 from support.fake_engine import BlockedEngine, FakeEngine
 from support.feed_hosts import FeedHost
 from support.managers import TestCluster, running_cluster
+from support.saved_logs import saved_logs
 from support.worker_bench import bench, wanted
 
 from pyswarm.agent.logs import LogFeed
@@ -41,7 +42,7 @@ class Host(FeedHost):
     def __init__(self, identity: TLSIdentity, number: int) -> None:
         self.number = number
         self.engine = FakeEngine()
-        super().__init__(identity, LogFeed(self.engine, SystemClock()))
+        super().__init__(identity, LogFeed(self.engine, saved_logs(), SystemClock()))
 
     async def add(self, cluster: TestCluster, slot: int) -> Task:
         """Runs a task of the service on this host."""

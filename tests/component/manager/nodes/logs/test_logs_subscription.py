@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -24,9 +25,11 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.control.saved_logs import find_saved
 from pyswarm.manager.nodes.logs import LogBroker
 from pyswarm.manager.nodes.logs.nodefeed import MAX_WAITING_BYTES, FeedState, NodeFeed
 from pyswarm.manager.nodes.logs.subscription import OPEN_TIMEOUT_S, ORDER_TIMEOUT_S, LogSubscription
+from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -398,7 +401,11 @@ async def test_unknown_services_and_tasks_have_no_logs(reader: Reader) -> None:
 async def test_the_leader_does_not_wake_for_logs_that_nobody_reads() -> None:
     clock = VirtualClock()
     store, _ = local_store(clock)
-    broker = LogBroker(store, RaftSeat(InstantRaft(), "n1"), clock=clock, collectors=CollectorRegistry())
+    raft = RaftSeat(InstantRaft(), "n1")
+    queries = QueryBroker(store, raft, clock, is_reachable=lambda _node_id: True)
+    broker = LogBroker(
+        store, raft, partial(find_saved, store, queries), clock=clock, collectors=CollectorRegistry()
+    )
     running = asyncio.ensure_future(broker.run())
     await clock.settle()
     assert clock.sleepers == 0

@@ -1,0 +1,47 @@
+"""Decides which saved logs a host gives up when they exceed their room. Pure.
+
+1. A crash that only repeats the crash before it makes room among its own service's logs, or is not saved.
+2. Otherwise the service whose logs take the most room gives up a log.
+3. A service gives up its oldest log. It keeps the crashes with a new reason longer, and the first crashes of its
+   series longest.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from pyswarm.common.types.saved_logs import PlaceInSeries, SavedLog
+
+#: The room that even the shortest log takes. It bounds the number of files, and the memory for their records.
+MIN_ROOM_BYTES = 40 * 1024
+
+
+def room_bytes(log: SavedLog) -> int:
+    """Returns how much a log counts towards its host's limit."""
+    return max(log.size_bytes, MIN_ROOM_BYTES)
+
+
+def evicted(logs: Iterable[SavedLog], excess_bytes: int, new: SavedLog | None = None) -> list[SavedLog]:
+    """Returns the logs to give up so that ``excess_bytes`` come free. ``new`` is the log among ``logs`` that is
+    about to be saved, and may be in the result.
+    """
+    if excess_bytes <= 0:
+        return []
+    by_service: dict[str, list[SavedLog]] = defaultdict(list)
+    for log in sorted(logs, key=_worth, reverse=True):
+        by_service[log.service_id].append(log)
+    used_bytes = {service_id: sum(map(room_bytes, own)) for service_id, own in by_service.items()}
+    chosen: list[SavedLog] = []
+    while excess_bytes > 0 and any(used_bytes.values()):
+        if new is not None and new.place is PlaceInSeries.REPEAT and new not in chosen:
+            service_id = new.service_id
+        else:
+            service_id = max(used_bytes, key=used_bytes.__getitem__)
+        log = by_service[service_id].pop()
+        chosen.append(log)
+        used_bytes[service_id] -= room_bytes(log)
+        excess_bytes -= room_bytes(log)
+    return chosen
+
+
+def _worth(log: SavedLog) -> tuple[int, float]:
+    return max(log.place, PlaceInSeries.REPEAT), log.saved_s
