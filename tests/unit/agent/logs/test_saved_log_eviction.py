@@ -28,7 +28,7 @@ def kept(room_for: int, *saves: tuple[str, PlaceInSeries]) -> list[str]:
 
 def test_a_crash_loop_pushes_out_neither_other_logs_nor_its_first_crashes() -> None:
     loop = [("web", FIRST), ("web", NEW_REASON), *[("web", REPEAT)] * 30]
-    assert kept(7, *[("db", NONE)] * 4, *loop) == ["db0", "db1", "db2", "db3", "web4", "web5", "web35"]
+    assert kept(8, *[("db", NONE)] * 5, *loop) == ["db0", "db1", "db2", "db3", "db4", "web5", "web6", "web36"]
 
 
 def test_the_largest_service_makes_room_for_a_first_crash_but_not_for_a_repeated_crash() -> None:
