@@ -82,6 +82,11 @@ def _engine(facts: DoctorFacts) -> Iterator[HostProblem]:
     numbers = [int(part) for part in engine.version.split(".")[:2] if part.isdigit()]
     if numbers and tuple(numbers) < OLDEST_ENGINE:
         yield _broken(f"the engine has version {engine.version}: upgrade it, pyswarm needs 20.10 or later")
+    if any(folder.startswith("/var/snap/") for folder in engine.data_dirs):
+        yield _warning(
+            "the engine is from a snap, which sees few of the host's paths, so bind mounts and volumes with a "
+            "size may fail: save its volumes, and replace it with an engine from apt"
+        )
     if not engine.live_restore:
         yield _warning(
             'a restart of the engine ends all containers: put "live-restore": true into its daemon.json, and '

@@ -102,7 +102,10 @@ def _of_host(host: HostContents, ports: Collection[str], now: datetime) -> Itera
     if (addr := host.info["Swarm"].get("NodeAddr")) not in facts.mtus:
         yield f"it advertises {addr}, which is on none of its interfaces: have it join with an address of its own"
     if not facts.can_restart_engine:
-        yield "an undo could not restart its engine, as there is no docker.service: add such a unit"
+        yield (
+            "an undo could not restart its engine, as there is no docker.service: add such a unit for this "
+            f"engine. An engine from another package would lack the data in {host.info['DockerRootDir']}"
+        )
     if not facts.has_docker_command:
         yield "it lacks the command 'docker', with which it leaves Docker Swarm: install Docker's client there"
     if facts.expires_at is None or facts.expires_at < now + _SHORTEST_WAY_BACK:

@@ -106,6 +106,7 @@ DOUBTFUL = {
     "packages": (without(missing_volume_packages=("xfsprogs", "restic")), "apt-get install xfsprogs restic"),
     "daemon never started": (without(daemon_runs=False), "pyswarmd does not run: start it"),
     "live-restore": (without(engine=EngineFacts(live_restore=False)), '"live-restore": true'),
+    "snap": (without(engine=EngineFacts(data_dirs=("/var/snap/docker/common/var-lib-docker",))), "from a snap"),
     "metrics": (
         without(listeners=(ListeningProcess("tcp", "127.0.0.1", 9323, "dockerd", 9),), own_pids=(1,)),
         "dockerd (pid 9) holds port 9323/tcp, so pyswarm serves no metrics: set metrics-addr",
