@@ -489,13 +489,15 @@ class Agent:
                 attachment = await self._worker.attached(task_id, options.container_id)
             network = attachment.network
             has_egress = not self._worker.is_internal(network.network_id)
+            # A takeover connects the container to the egress network itself, which then could not be corrected.
+            egress = await self._engine.ensure_egress() if has_egress else ""
             return ContainerAttachment(
                 place_id=task_id,
                 network=network.name,
                 addr=attachment.addr,
                 mac=attachment.mac,
                 nameservers=name_servers(network.gateway, egress=has_egress),
-                egress=await self._engine.ensure_egress() if options.egress and has_egress else "",
+                egress=egress if options.egress else "",
             )
         except TimeoutError as exc:
             self._worker.detach(task_id)
