@@ -2,6 +2,7 @@
 
 The command starts in the present directory. It sees the machine's files except for ``/tmp`` and ``/var/tmp``, and
 its changes are discarded. The kernel has one processor, and no network device that leads out of it.
+Its memory cgroup is off, as on a Raspberry Pi.
 """
 
 import os
@@ -65,7 +66,7 @@ def _boot(exchange: Path) -> None:
     """Runs the kernel until it powers off, and prints its console."""
     arguments = [
         *(f"mem={_MEMORY}", "seccomp=on", "loglevel=1", "con=null", "con0=null,fd:1", f"uml_dir={exchange}"),
-        *(f"ubd0={exchange}/disk", "root=/dev/root", "rootfstype=hostfs", "ro"),
+        *(f"ubd0={exchange}/disk", "root=/dev/root", "rootfstype=hostfs", "ro", "cgroup_disable=memory"),
         *(f"init={Path(__file__).resolve().with_name('init.sh')}", f"EXCHANGE={exchange}"),
     ]
     # The kernel makes its console non-blocking, so the console is a pipe of its own. It also signals its whole

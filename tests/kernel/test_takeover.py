@@ -19,6 +19,7 @@ from support.program_image import build_program_image
 from support.wire import socket_in
 
 from pyswarm.cli.provision.takeover import taking_over
+from pyswarm.overlay.types.names import EGRESS_BRIDGES
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -27,7 +28,7 @@ CLOSED = "closed"
 IPV6_PREFIX = "fd00:5::"
 #: The ports of web, api, db, files, the service in mode ``host``, nginx, and the UDP service.
 PORTS = ("8080/tcp", "80/tcp", "15432/tcp", "8082/tcp", "8083/tcp", "9090/tcp", "5514/udp")
-#: It resolves the name only once, at its start.
+#: It resolves the name only once, at its start, and exits if that fails.
 NGINX = "user root; events {} http { access_log off; server { listen 80; location / { proxy_pass http://web; } } }"
 
 
@@ -46,6 +47,8 @@ def deploy(lab: Lab, export: NfsExport) -> None:
         lab.sh(host, "ip", "addr", "add", f"{IPV6_PREFIX}{host[1:]}/64", "dev", "eth0", "nodad")
         lab.sh(host, "iptables", "-P", "FORWARD", "DROP")  # as an engine does that finds forwarding off
         lab.sh(host, "iptables", "-I", "DOCKER-USER", "-i", "eth0", "-p", "tcp", "--dport", "15432", "-j", "DROP")
+    # An admin does so to choose the subnet. The bridge then has a name that the guards do not know.
+    engine(lab, "h2", "network", "create", "--subnet", "172.30.0.0/24", "docker_gwbridge")
     engine(lab, "h1", "swarm", "init", "--advertise-addr", lab.ip("h1"))
     token = engine(lab, "h1", "swarm", "join-token", "-q", "worker")
     engine(lab, "h2", "swarm", "join", "--token", token, f"{lab.ip('h1')}:2377")
@@ -60,7 +63,7 @@ def deploy(lab: Lab, export: NfsExport) -> None:
 
     on_h1, on_h2 = (f"--constraint node.hostname=={host}" for host in HOSTS)
     create("former", "--network front")  # leaves a gap in the addresses
-    create("web", "--network front --replicas 2 -p 8080:80")
+    create("web", "--network front --replicas 2 --limit-memory 64M -p 8080:80")
     create("api", f"--network front --network back {on_h1} -p 80:80")
     create("db", f"--network back {on_h2} -p 15432:80")
     create("direct", f"{on_h1} -p mode=host,published=8083,target=80")
@@ -71,13 +74,14 @@ def deploy(lab: Lab, export: NfsExport) -> None:
         f"{on_h2} -p 5514:5000/udp",
         "tools",
         "socat",
+        "-t5",  # the seconds for which it waits for the answer
         "UDP-RECVFROM:5000,fork",
         "SYSTEM:read line; echo echo",
     )
     engine(lab, "h1", "service", "rm", "former")
     wait_until(lambda: ask(lab, "sw", lab.ip("h2"), "8080/tcp") == "web", 120, "web answers")
     script = f"mkdir -p /var/lib/nginx /run; echo '{NGINX}' >/n.conf; exec nginx -c /n.conf -g 'daemon off;'"
-    options = "run -d --init --restart always --name nginx --network front -p 9090:80 tools sh -c"
+    options = "run -d --init --name nginx --network front -p 9090:80 tools sh -c"
     engine(lab, "h2", *options.split(), script)
 
 
@@ -120,11 +124,26 @@ def paths(lab: Lab) -> dict[str, str]:
     return found
 
 
-def assert_paths(lab: Lab, expected: dict[str, str]) -> None:
-    """Waits until all paths are as expected. A standalone container's route may take some seconds."""
-    with suppress(pytest.fail.Exception):  # The comparison below shows what differs.
-        wait_until(lambda: paths(lab) == expected, 30, "the paths are as before")
-    assert paths(lab) == expected
+def wait_for_paths(lab: Lab, expected: dict[str, str], timeout_s: float = 30) -> dict[str, str]:
+    """Waits until the ``expected`` paths answer so, and returns all paths. A host may need some seconds to learn
+    of another host's containers.
+    """
+    found: dict[str, str] = {}
+
+    def differences() -> list[str]:
+        return [
+            f"{path}: {found[path]} instead of {name}" for path, name in expected.items() if found[path] != name
+        ]
+
+    def are_as_expected() -> bool:
+        found.update(paths(lab))
+        print(*differences(), sep="\n")
+        return not differences()
+
+    with suppress(pytest.fail.Exception):
+        wait_until(are_as_expected, timeout_s, "the paths are as expected")
+    assert not differences(), "\n".join([*differences(), *(engine(lab, host, "ps", "--all") for host in HOSTS)])
+    return found
 
 
 @contextmanager
@@ -154,9 +173,11 @@ def test_all_ports_and_paths_are_the_same_at_each_stage(lab: Lab, export: NfsExp
     deploy(lab, export)
     answers = dict(zip(PORTS, ("web", "api", CLOSED, "files", CLOSED, "web", "echo"), strict=True))
     wanted = {f"h2 {port}": name for port, name in answers.items()}
+    wanted |= {f"h1 {port}": name for port, name in answers.items() if port != "9090/tcp"}
+    for client in ("api", "nginx"):
+        wanted |= {f"{client} to {target}": "web" for target in ("web", "tasks.web", "nginx")}
     wanted |= {"h1 8083/tcp": "direct", "api to db": "db", "nginx to db": CLOSED, "h1 over IPv6 8080/tcp": CLOSED}
-    wait_until(lambda: wanted.items() <= paths(lab).items(), 120, "Docker Swarm serves")
-    before = paths(lab)
+    before = wait_for_paths(lab, wanted, 120)
     print(*(f"{path}: {name}" for path, name in before.items()), sep="\n")
 
     machines = [takeover_lab.LabMachine(lab, host) for host in HOSTS]
@@ -166,11 +187,16 @@ def test_all_ports_and_paths_are_the_same_at_each_stage(lab: Lab, export: NfsExp
         remedy = re.fullmatch(rf"host {host}: the rule .* for 15432/tcp, .*: run '(.*)', which suits .*", obstacle)
         assert remedy, obstacle
         lab.sh(host, "sh", "-ec", remedy[1])
-    assert_paths(lab, before)
+    wait_for_paths(lab, before)
 
     with steady_sender(lab) as is_answered:
         for switch in (takeover_lab.take_over, takeover_lab.undo, takeover_lab.take_over):
             switch(machines)
-            assert_paths(lab, before)
+            wait_for_paths(lab, before)
             is_answered.clear()
             assert is_answered.wait(15), f"the steady sender is cut off after {switch.__name__}"
+
+    bridge = '{{index .Options "com.docker.network.bridge.name"}}'
+    assert engine(lab, "h2", "network", "inspect", "--format", bridge, "docker_gwbridge") in EGRESS_BRIDGES
+    notice = "The memory limit of web is not in force on h1, h2"
+    assert notice in " ".join(lab.sh("h1", "pyswarm", "status", check=False).stdout.split())

@@ -274,4 +274,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if True:",
         PORTS,
     ),
+    safeguard(
+        "undo-without-a-mesh",
+        "an undo fails if a host has not loaded Docker Swarm's mesh",
+        "GoingBack._release",
+        "self._require(answers.require_docker_mesh)",
+        "pass",
+        CHECKS,
+    ),
 )

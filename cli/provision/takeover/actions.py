@@ -11,6 +11,8 @@ from http import HTTPStatus
 from itertools import compress
 from typing import Any
 
+from msgspec.structs import replace
+
 from pyswarm.cli.provision.health import wait_while
 from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, HELPER, is_task_container
 from pyswarm.cli.provision.takeover.journal import Journal
@@ -22,6 +24,7 @@ from pyswarm.cli.provision.takeover.survey import found
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.shared.pacing import rounds
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import WrongMembership
 from pyswarm.common.text import abridged
 
@@ -34,6 +37,8 @@ UP_TIMEOUT_S = 300.0
 _STEADY_S = 5.0
 #: For how long a wait prints nothing.
 _QUIET_S = 10.0
+#: How often a standalone container that fails after the switch is started.
+_CONTAINER_STARTS = 3
 _REPAIR = "Repair them, or scale them to 0"
 _HELPERS = json.dumps({"label": [HELPER]})
 
@@ -207,6 +212,64 @@ def _connect(api: Api, attached: Attachment) -> str:
     if attached.addr and not attempt(""):
         return f"has another address than {attached.addr} on {attached.network}: {failure}"
     return f"is not on {attached.network}: {failure}; connect it with 'network connect'"
+
+
+def restart_failed(journal: Journal, attachments: Sequence[Attachment], *, in_pyswarm: bool) -> None:
+    """Starts the standalone containers again that ran before the switch, and have failed for lack of their
+    networks or of the services there. A restart policy does not see to that, as an engine gives up on a container
+    whose network it once cannot attach. A warning names each container that keeps failing.
+    """
+
+    def work(machine: Machine, member: Member) -> list[str]:
+        api: Api = machine.swarm if in_pyswarm else machine.engine
+        own = [each for each in attachments if each.node_id == member.id and each.was_running]
+        names = {each.container_id: each.container_name for each in own}
+        warnings: dict[str, str] = {}
+
+        def failed() -> list[str]:
+            return [container_id for container_id in names if _has_failed(machine, container_id)]
+
+        for _ in range(_CONTAINER_STARTS):
+            if not (container_ids := failed()):
+                break
+            for key in container_ids:
+                warnings[key] = _restart(api, [a for a in own if a.container_id == key]) or warnings.get(key, "")
+            wait_while(lambda: "" if failed() else "they may still fail", _STEADY_S)
+        for key in failed():
+            logs = quoted_command("docker logs", names[key])
+            warnings[key] = warnings.get(key) or f"keeps failing: {logs} there says why"
+        return [f"container {names[key]} on {machine.hostname} {text}" for key, text in warnings.items() if text]
+
+    warn(None, [warning for warnings in journal.each(work) for warning in warnings])
+
+
+def _has_failed(machine: Machine, container_id: str) -> bool:
+    """Returns whether a container waits for its restart, or has ended with an error."""
+    if (container := found(machine.engine, f"/containers/{container_id}/json")) is None:
+        return False
+    state = container["State"]
+    return bool(state["Restarting"] if state["Running"] else state["ExitCode"] or state["Error"])
+
+
+def _restart(api: Api, attachments: Sequence[Attachment]) -> str:
+    """Restarts the container that has these connections, and returns the end of a warning or an empty text."""
+    container_id = attachments[0].container_id
+    # Docker Swarm frees the address of a container only some time after the container has stopped.
+    for _ in range(2):
+        with suppress(DaemonError):
+            api.post(f"/containers/{container_id}/stop")
+            api.post(f"/containers/{container_id}/start")
+            return ""
+    try:
+        # A task may have got the address while the container was down.
+        for attached in attachments:
+            api.post(f"/networks/{attached.network}/disconnect", {"Container": container_id, "Force": True})
+            if warning := _connect(api, replace(attached, addr="")):
+                return warning
+        api.post(f"/containers/{container_id}/start")
+    except DaemonError as exc:
+        return f"does not start: {exc}"
+    return f"has another address on {abridged([attached.network for attached in attachments])}"
 
 
 def leave_pyswarm(journal: Journal) -> list[str]:

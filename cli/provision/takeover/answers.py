@@ -9,8 +9,9 @@
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from pyswarm.cli.api.types.objects import Service
 from pyswarm.cli.provision.health import wait_while
 from pyswarm.cli.provision.takeover import actions
 from pyswarm.cli.provision.takeover.inventory import count_of
@@ -23,6 +24,8 @@ from pyswarm.overlay.types.names import NFT_TABLE
 
 #: A host loads the mesh within a second, unless its kernel refuses the rules.
 MESH_TIMEOUT_S = 20.0
+#: A host of Docker Swarm loads a port once it has heard of a task, which may take two rounds of full gossip.
+DOCKER_MESH_TIMEOUT_S = 70.0
 #: Prints those of the lines ``ADDRESS PORT`` in the file ``ports`` that accept a connection.
 _CONNECT = b"""
 import socket
@@ -46,6 +49,8 @@ nft -n list map ip {NFT_TABLE} published 2>/dev/null || true
 nft -n list set ip {NFT_TABLE} idle 2>/dev/null || true
 """
 _MESH_ELEMENT = re.compile(r"\b(6|17) \. (\d+)\b")
+_LIST_DOCKER_MESH = "iptables -w 5 -t nat -S DOCKER-INGRESS 2>/dev/null || true"
+_DOCKER_MESH_RULE = re.compile(r"-m (tcp|udp) --dport (\d+) -j DNAT")
 _PROTOCOLS = {"6": "tcp", "17": "udp"}
 
 
@@ -79,7 +84,7 @@ def _answering(journal: Journal, ports: Sequence[TcpPort]) -> tuple[TcpPort, ...
     return tuple(port for found in journal.each(connect) for port in found) if ports else ()
 
 
-def wait_until_answering(journal: Journal, api: Api, ports: Sequence[TcpPort]) -> None:
+def wait_until_answering(journal: Journal, api: Api, ports: Sequence[TcpPort], timeout_s: float) -> None:
     """Waits until each of the ``ports`` has answered, as far as rule 2 asks for that. ``api`` is that of the swarm
     that runs the services now. Raises CliError.
     """
@@ -99,7 +104,7 @@ def wait_until_answering(journal: Journal, api: Api, ports: Sequence[TcpPort]) -
         listed = ", ".join(f"{name} ({abridged(found)})" for name, found in places.items())
         return f"these services answered before the switch, and do not answer now: {listed}" if silent else ""
 
-    if reason := wait_while(problem, actions.UP_TIMEOUT_S):
+    if reason := wait_while(problem, timeout_s):
         raise CliError(f"{reason}. Check their logs and the hosts' firewalls")
 
 
@@ -122,27 +127,59 @@ def _still_served(api: Api, ports: Iterable[TcpPort]) -> list[TcpPort]:
 
 def require_mesh(journal: Journal) -> None:
     """Waits until all hosts have loaded the new swarm's routing mesh with its ports. Raises CliError."""
+
+    def loaded(machine: Machine) -> set[str]:
+        return mesh_ports_in(machine.run(_LIST_MESH))
+
+    if reason := _wait_for_mesh(journal, lambda: journal.swarm.get("/services"), loaded, MESH_TIMEOUT_S):
+        raise CliError(f"{reason}: run 'pyswarm doctor' there, and see pyswarmd's log")
+
+
+def require_docker_mesh(journal: Journal) -> None:
+    """Waits until all hosts have loaded Docker Swarm's routing mesh, which has only the ports of the services that
+    run. Raises CliError.
+    """
+
+    def services() -> list[Service]:
+        tasks = journal.docker.get("/tasks")
+        running = {t["ServiceID"] for t in tasks if t["Status"]["State"] == t["DesiredState"] == "running"}
+        return [service for service in journal.docker.get("/services") if service["ID"] in running]
+
+    def loaded(machine: Machine) -> set[str]:
+        rules = "\n".join(machine.run(_LIST_DOCKER_MESH))
+        return {f"{port}/{protocol}" for protocol, port in _DOCKER_MESH_RULE.findall(rules)}
+
+    if reason := _wait_for_mesh(journal, services, loaded, DOCKER_MESH_TIMEOUT_S):
+        raise CliError(f"{reason}: 'journalctl -u docker' there says why")
+
+
+def _wait_for_mesh(
+    journal: Journal,
+    services: Callable[[], Iterable[Service]],
+    loaded: Callable[[Machine], set[str]],
+    timeout_s: float,
+) -> str:
+    """Waits until each host has ``loaded`` the mesh's ports of the ``services``. Returns what is still missing."""
     progress = actions.WaitNotes()
 
     def problem() -> str:
         wanted = {
             f"{port['PublishedPort']}/{port.get('Protocol', 'tcp')}"
-            for service in journal.swarm.get("/services")
+            for service in services()
             for port in (service.get("Endpoint") or {}).get("Ports") or ()
             if port.get("PublishMode", "ingress") == "ingress"
         }
         if not wanted:
             return ""
-        found = journal.each(lambda machine, _: (machine.hostname, mesh_ports_in(machine.run(_LIST_MESH))))
+        found = journal.each(lambda machine, _: (machine.hostname, loaded(machine)))
         if not (lacking := {hostname: wanted - ports for hostname, ports in found if wanted - ports}):
             return ""
         ports = abridged(sorted(set[str]().union(*lacking.values())))
         reason = f"{ports} is not loaded on {abridged(list(lacking))}"
         progress.show({"the routing mesh": reason})
-        return f"the routing mesh does not work, as {reason}: run 'pyswarm doctor' there, and see pyswarmd's log"
+        return f"the routing mesh does not work, as {reason}"
 
-    if reason := wait_while(problem, MESH_TIMEOUT_S):
-        raise CliError(reason)
+    return wait_while(problem, timeout_s)
 
 
 def mesh_ports_in(lines: Iterable[str]) -> set[str]:

@@ -25,7 +25,15 @@ from pyswarm.cli.provision.takeover.inventory import (
 )
 from pyswarm.cli.provision.takeover.journal import Journal, on_each
 from pyswarm.cli.provision.takeover.machine import Machine
-from pyswarm.cli.provision.takeover.record import Member, MovedService, ReplicaState, Returning, Step, steps_back
+from pyswarm.cli.provision.takeover.record import (
+    Attachment,
+    Member,
+    MovedService,
+    ReplicaState,
+    Returning,
+    Step,
+    steps_back,
+)
 from pyswarm.cli.provision.takeover.secrets import remove_reader
 from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
 from pyswarm.cli.provision.takeover.taking_over import pause_docker_swarm
@@ -131,6 +139,12 @@ class GoingBack:
     @property
     def _returning(self) -> Returning:
         return self._journal.record.returning or Returning()
+
+    @property
+    def _former_attachments(self) -> list[Attachment]:
+        """The standalone containers' connections to the networks that Docker Swarm has."""
+        former = {network["Name"] for network in self._journal.inventory.networks}
+        return [attached for attached in self._returning.attachments if attached.network in former]
 
     def _services_in(self, swarm: way_back.NewSwarm, hosts: dict[str, HostContents]) -> tuple[MovedService, ...]:
         """Returns the returning services, with the replicas that an interrupted undo has stopped already."""
@@ -256,8 +270,7 @@ class GoingBack:
         wanted = self._availabilities(keeps_pause=False)
         actions.set_availabilities(journal, docker, wanted)
         journal.each(self._start_containers)
-        former = {network["Name"] for network in inventory.networks}
-        actions.connect(journal, [a for a in returning.attachments if a.network in former], to_pyswarm=False)
+        actions.connect(journal, self._former_attachments, to_pyswarm=False)
         settled = {s.id: s.count for s in services if s.count and len({r.node_id for r in s.replicas}) == 1}
         if settled and way_back.spread_homes(services):
             for service_id, count in settled.items():
@@ -301,11 +314,12 @@ class GoingBack:
         if services:
             try:
                 actions.wait_until_up(docker, services)
+                self._require(answers.require_docker_mesh)
             except CliError:
-                # The senders to the services that run must not wait for a service that fails.
-                self._reconnect_udp_senders()
+                # The clients of the services that run must not wait for a service that fails.
+                self._reconnect_clients()
                 raise
-            self._reconnect_udp_senders()
+            self._reconnect_clients()
             if strayed := self._strayed():
                 self._stop_strayed(strayed)
         for service in services:
@@ -314,17 +328,28 @@ class GoingBack:
         if journal.record.has_reached(Step.PAUSE):
             actions.set_availabilities(journal, docker, self._availabilities(keeps_pause=True))
         journal.each(lambda machine, _: actions.remove_helpers(machine))
-        if services and not self._force:
-            try:
-                answers.wait_until_answering(journal, docker, journal.record.answering)
-            except CliError as exc:
-                raise CliError(f"{exc}. If these ports are closed on purpose, add --force") from exc
+        if services:
+            timeout_s = answers.MESH_TIMEOUT_S if self._force else actions.UP_TIMEOUT_S
+            ports = journal.record.answering
+            self._require(partial(answers.wait_until_answering, api=docker, ports=ports, timeout_s=timeout_s))
 
-    def _reconnect_udp_senders(self) -> None:
-        """Makes the hosts forward the next packet of each UDP sender as the first packet of a new sender."""
+    def _require(self, check: Callable[[Journal], None]) -> None:
+        """Runs a check of the published ports. With ``force``, its failure is only a warning."""
+        try:
+            check(self._journal)
+        except CliError as exc:
+            if not self._force:
+                raise CliError(f"{exc}. If these ports are closed on purpose, add --force") from exc
+            warn(None, [str(exc)])
+
+    def _reconnect_clients(self) -> None:
+        """Makes the hosts forward the next packet of each UDP sender as the first packet of a new sender, and
+        restarts the standalone containers that have failed without the services.
+        """
         journal = self._journal
         if ports := way_back.udp_ports(journal.docker.get("/services"), journal.docker.get("/tasks")):
             journal.each(lambda machine, _: machine.delete_udp_flows(ports))
+        actions.restart_failed(journal, self._former_attachments, in_pyswarm=False)
 
 
 def _obstacles_in_settings(machine: Machine, member: Member) -> list[str]:

@@ -321,6 +321,7 @@ def attachments_in(hosts: Mapping[str, HostContents], networks: Sequence[Network
                     is_static=bool(static),
                     aliases=tuple(endpoint.get("Aliases") or ()),
                     has_egress=not has_other and not overlays[name].get("Internal"),
+                    was_running=container["State"]["Running"],
                 )
 
 

@@ -154,6 +154,7 @@ class Attachment(Struct, frozen=True, kw_only=True):
     aliases: tuple[str, ...] = ()
     #: Whether the container reaches the outside only because it is on this network.
     has_egress: bool = False
+    was_running: bool = False
 
 
 class Inventory(Struct, frozen=True, kw_only=True):

@@ -332,7 +332,8 @@ class TakingOver:
         journal = self._journal
         actions.wait_until_up(journal.swarm, journal.inventory.services)
         answers.require_mesh(journal)
-        answers.wait_until_answering(journal, journal.swarm, journal.record.answering)
+        actions.restart_failed(journal, journal.inventory.attachments, in_pyswarm=True)
+        answers.wait_until_answering(journal, journal.swarm, journal.record.answering, actions.UP_TIMEOUT_S)
         journal.each(self._warn_of_listeners)
         paused = (member.id for member in journal.inventory.members if member.availability == "pause")
         actions.set_availabilities(journal, journal.swarm, dict.fromkeys(paused, "pause"))

@@ -6,14 +6,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.takeover_lab import take_over
+from support.takeover_lab import take_over, undo
 from support.takeover_model import Site, service
 
-from pyswarm.cli.provision.takeover import actions, answers
+from pyswarm.cli.provision.takeover import actions, answers, going_back
 from pyswarm.cli.provision.takeover.inventory import make_inventory
+from pyswarm.cli.provision.takeover.journal import Journal
 from pyswarm.cli.provision.takeover.machine import Machine, parse_facts
 from pyswarm.cli.provision.takeover.obstacles import obstacles
 from pyswarm.cli.provision.takeover.readiness import MAX_FAILED_STARTS, UNPLACED_S, Readiness, is_hopeless
+from pyswarm.cli.provision.takeover.record import Attachment, Record
 from pyswarm.cli.provision.takeover.survey import find_logins, survey_docker_swarm
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.causes import TaskCause
@@ -175,3 +177,109 @@ def test_a_takeover_succeeds_only_if_the_mesh_is_loaded_and_the_ports_answer(
     else:
         take_over(site.machines)
     assert ("db", 1) in site.pyswarm.running()
+
+
+class ReturningHosts:
+    """Hosts that have moved in with a TCP and a UDP port, and whose scripts show the state of these ports."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        for module, name in (
+            *((actions, "_STEADY_S"), (actions, "UP_TIMEOUT_S"), (going_back, "_HEAD_START_S")),
+            *((answers, "MESH_TIMEOUT_S"), (answers, "DOCKER_MESH_TIMEOUT_S")),
+        ):
+            monkeypatch.setattr(module, name, 0.0)
+        self.site, self.is_open = Site(), True
+        #: How often h2 is asked before it has loaded the ports in Docker Swarm.
+        self.lag = 0
+        #: The lag that was left at each deletion of a host's UDP flows.
+        self.lags_at_deletions: list[int] = []
+        ports = [{"Protocol": protocol, "PublishedPort": 53, "TargetPort": 53} for protocol in ("tcp", "udp")]
+        self.site.docker.services["db"]["Endpoint"] = {"Ports": ports}
+        kind = type(self.site.machines[0])
+        monkeypatch.setattr(kind, "run", lambda machine, script, files=None: self._run(machine, script, files))
+        monkeypatch.setattr(kind, "delete_udp_flows", lambda *_: self.lags_at_deletions.append(self.lag))
+        take_over(self.site.machines)
+
+    def _run(self, machine: Machine, script: str, files: Any) -> list[str]:
+        if "DOCKER-INGRESS" not in script:
+            return files["ports"].decode().splitlines() if files and self.is_open else []
+        if machine.name == "h2" and self.lag:
+            self.lag -= 1
+            return []
+        rule = "-A DOCKER-INGRESS -p {0} -m {0} --dport 53 -j DNAT --to-destination 172.18.0.2:53"
+        return [rule.format(protocol) for protocol in ("tcp", "udp")]
+
+
+def test_an_undo_deletes_the_udp_flows_only_after_all_hosts_have_loaded_the_mesh(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    hosts = ReturningHosts(monkeypatch)
+    monkeypatch.setattr(answers, "DOCKER_MESH_TIMEOUT_S", 30.0)
+    hosts.lag = 2
+    undo(hosts.site.machines)
+    assert hosts.lags_at_deletions == [0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("lag", "is_open", "text"),
+    [(100, True, "53/tcp, 53/udp is not loaded on h2"), (0, False, "do not answer now: db")],
+)
+def test_closed_ports_fail_an_undo_and_are_a_warning_with_force(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], lag: int, is_open: bool, text: str
+) -> None:
+    hosts = ReturningHosts(monkeypatch)
+    hosts.lag, hosts.is_open = lag, is_open
+    with pytest.raises(CliError, match=f"{text}.*add --force"):
+        undo(hosts.site.machines)
+    undo(hosts.site.machines, force=True)
+    assert (text in capsys.readouterr().err, hosts.site.records) == (True, {})
+
+
+class EngineWithProxy:
+    """An engine with one standalone container, whose starts have the ``outcomes`` in turn."""
+
+    def __init__(self, state: str, outcomes: list[str]) -> None:
+        self.state, self.outcomes = state, outcomes
+
+    def get(self, path: str) -> Any:
+        flags = {"Running": self.state in ("runs", "restarts"), "Restarting": self.state == "restarts"}
+        return {"State": {**flags, "ExitCode": int(self.state in ("fails", "restarts")), "Error": ""}}
+
+    def post(self, path: str, body: object = None) -> None:
+        if path.endswith("/start"):
+            if (outcome := self.outcomes.pop(0)) == "refused":
+                raise DaemonError(500, "attaching to network failed")
+            self.state = outcome
+
+
+@pytest.mark.parametrize(
+    ("was_running", "state", "outcomes", "warning"),
+    [
+        (True, "runs", [], ""),
+        (True, "complete", [], ""),
+        (False, "fails", [], ""),
+        (True, "restarts", ["runs"], ""),
+        (True, "fails", ["fails", "refused", "runs"], ""),
+        (True, "fails", ["refused", "refused", "runs"], "has another address on front"),
+        (True, "fails", ["fails"] * 3, "keeps failing: 'docker logs proxy' there says why"),
+        (True, "fails", ["refused"] * 9, "does not start: attaching to network failed"),
+    ],
+)
+def test_a_standalone_container_that_has_failed_in_the_switch_is_started_again(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    was_running: bool,
+    state: str,
+    outcomes: list[str],
+    warning: str,
+) -> None:
+    monkeypatch.setattr(actions, "_STEADY_S", 0.0)
+    machines, engine = Site().machines, EngineWithProxy(state, list(outcomes))
+    journal = Journal(machines, Record(inventory=make_inventory(survey_docker_swarm(machines), encrypted=True)))
+    monkeypatch.setattr(machines[0], "engine", engine)
+    attached = Attachment(
+        node_id="h1", container_id="c1", container_name="proxy", network="front", was_running=was_running
+    )
+    actions.restart_failed(journal, [attached], in_pyswarm=False)
+    assert not engine.outcomes
+    assert capsys.readouterr().err == (warning and f"WARNING: container proxy on h1 {warning}\n")
