@@ -16,9 +16,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "history-ends-with-stack",
         "a project's history outlasts its services",
-        "has_ended",
-        " and not is_of_project(history)",
-        "",
+        "end",
+        "is_of_project(history_of(tx.view, stack))",
+        "False",
         HISTORY,
     ),
     safeguard(

@@ -80,12 +80,6 @@ def is_announced(view: View, stack: str, now: datetime) -> bool:
     return view.project_locks.find(stack).token == history[-1].token
 
 
-def has_ended(view: View, stack: str) -> bool:
-    """Returns whether a stack has a history that is to be deleted, as its last service is gone."""
-    history = history_of(view, stack)
-    return bool(history) and not is_of_project(history) and not services_of(view, stack)
-
-
 def begins_next(view: View, entry: Deployment, before: BeforeChange, user: str) -> bool:
     """Returns whether a user's change belongs to a new deployment, and not to the open ``entry``."""
     if entry.user not in ("", user):
@@ -157,8 +151,14 @@ def drop(tx: Transaction, stack: str) -> None:
 
 
 def end(tx: Transaction, stack: str) -> None:
-    """Deletes the history of a stack, with its copies of secrets, if the stack still has no service."""
-    if has_ended(tx.view, stack):
+    """Deletes the history of a stack that has no service any more, with its copies of secrets. A project only
+    loses its open entry, as its removal is no deployment.
+    """
+    if services_of(tx.view, stack):
+        return
+    if is_of_project(history_of(tx.view, stack)):
+        drop(tx, stack)
+    else:
         records.delete_history(tx, stack)
 
 

@@ -17,7 +17,7 @@ from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
 from pyswarm.manager.tasks.deployments import observed, records
 from pyswarm.manager.tasks.deployments.changes import changes_between
 from pyswarm.manager.tasks.deployments.history import history_of
-from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, take_snapshot
+from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, services_of, take_snapshot
 
 log = get_logger("deployments")
 
@@ -100,8 +100,8 @@ class DeploymentObserver:
             return False
         now = take_snapshot(store.view, stack)
         try:
-            if observed.has_ended(store.view, stack):
-                await self._end(stack)
+            if not now.spec.services:
+                await store.update(partial(observed.end, stack=stack), reason="deployment")
             elif observed.open_entry(store.view, stack) is not None:
                 await settle(store, now)
             elif observed.is_unrecorded(store.view, now):
@@ -115,8 +115,8 @@ class DeploymentObserver:
 
     async def _note(self, before: observed.BeforeChange, user: str, *, is_routine: bool) -> None:
         store, stack = self._store, before.stack.spec.name
-        if observed.has_ended(store.view, stack):
-            await self._end(stack)
+        if not services_of(store.view, stack):
+            await store.update(partial(observed.end, stack=stack), reason="deployment")
             return
         if not changes_between(before.service, take_snapshot(store.view, stack, {before.name})):
             if not is_routine:
@@ -129,9 +129,6 @@ class DeploymentObserver:
         await settle(store, before.stack)
         opened = partial(observed.begin, before=before.stack, user=user, was_up=before.was_up)
         await update_with_files(store, before.stack, opened)
-
-    async def _end(self, stack: str) -> None:
-        await self._store.update(partial(observed.end, stack=stack), reason="history remove")
 
 
 def _scales_or_restarts(old: ServiceSpec, new: ServiceSpec) -> bool:

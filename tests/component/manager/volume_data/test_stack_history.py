@@ -230,13 +230,14 @@ def test_a_deployment_that_replaces_the_only_service_keeps_the_history(world: Wo
 
 
 def test_a_project_records_service_update_and_keeps_its_history_without_services(world: World) -> None:
-    world.write_project({"web": {"image": "web:1", "pull_policy": "never"}}, {})
+    world.write_project({name: {"image": "web:1", "pull_policy": "never"} for name in ("web", "cache")}, {})
     ok(world, "compose", "up")
     update(world, "web", "--image=web:2")
     world.wait(QUIET_S)
-    ok(world, "service", "rm", "app_web")
-    world.wait(QUIET_S)
-    assert history(world) == {1: "+web", 2: "web (image)"}
+    ok(world, "compose", "down")
+    for _ in range(2):
+        assert history(world) == {1: "+cache, +web", 2: "web (image)"}
+        world.wait(QUIET_S)
 
 
 @pytest.mark.parametrize("wait_s", [0.0, QUIET_S])
