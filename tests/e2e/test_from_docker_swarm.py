@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 from support import takeover_lab
 from support.docker_swarm import DockerSwarm
-from support.env import require_binary, require_root
+from support.env import require_binary, require_root, wait_until
 from support.lab import Lab, available_engine
 from support.takeover_story import Story
 
@@ -35,6 +35,8 @@ def test_everything_arrives_and_returns_with_its_data(lab: Lab) -> None:
     story.client = "pyswarm"
     story.check()
     assert "swarm move-in finish" in story.ask("status")
+    states = "stack history --format '{{.Status}}' app"
+    wait_until(lambda: story.ask(states) == "healthy\n", 60, "the stack is recorded as it runs", 2.0)
     story.check_deploy_restarts_nothing()
     story.write("pyswarm")
 

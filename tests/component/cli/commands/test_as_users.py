@@ -60,6 +60,7 @@ compose run -d web true; compose wait absent; compose backup; compose drill --dr
 compose up --wait-timeout 5; compose pull; compose restart db; compose kill db; compose stop db; compose start db
 compose history; compose rollback; compose update 0
 compose rm -f; stack config -c compose.yaml; stack ls; stack ps app; stack services app
+stack history app; stack rollback app; compose promote; service promote app_web
 stack deploy -d -c compose.yaml app; compose down -v; compose down; stack rm app
 """
 #: These do not ask the API as this user, except for the dashboard, which passes its answers on.
