@@ -3,6 +3,7 @@
 - No daemon has exited. A manager or gateway has exited only for a cause that docs/design/supervision.md lists.
 - Within two minutes the swarm has converged by itself, each feature works again, each loop that ran before the
   faults runs, and the status has no problem but true warnings about crashes.
+- The status has never called the swarm healthy after a service had not answered for a minute.
 - Nothing is lost that the swarm has confirmed.
 """
 
@@ -19,6 +20,7 @@ from injection.injector import InjectedSwarm, injected_hosts
 from injection.project import Books
 from injection.protocol import PROCESSES, FaultKind, ProcessExit
 from injection.schedule import schedule
+from injection.verdicts import observed
 from support.daemon_warnings import warnings_in
 from support.deadline import Deadline, crowd
 from support.env import require_binary, wait_until
@@ -60,7 +62,7 @@ def run_round(prefix: str, seed: int, seconds: float) -> None:
         with project.clients.running(), notifications_of(swarm):
             project.wait_served()
             loops, problems = _lasting_loops(swarm), _problems(swarm).keys()
-            with swarm.lab.causing_incidents(*swarm.hosts) as incidents:
+            with swarm.lab.causing_incidents(*swarm.hosts) as incidents, observed(swarm, project) as observer:
                 with project.in_use():
                     _inject(swarm, seed, seconds)
                     ended_s, deadline = time.monotonic(), Deadline(CONVERGENCE_TIMEOUT_S)
@@ -68,6 +70,9 @@ def run_round(prefix: str, seed: int, seconds: float) -> None:
                 _wait_for_processes(swarm)
             exits = [incident for incident in incidents if not incident.part]
             _say(seed, _incident_figures(incidents))
+            _say(
+                seed, f"{observer.verdicts} verdicts; the longest silence took {observer.longest_silence_s:.0f} s"
+            )
             _check_exits(swarm, exits)
             project.wait_served()
             _say(seed, f"the project is served {time.monotonic() - ended_s:.0f} s after the faults")
