@@ -91,7 +91,7 @@ class InjectedSwarm(Cluster):
 
 
 @contextmanager
-def injected_hosts(prefix: str, hosts: int, managers: int) -> Iterator[InjectedSwarm]:
+def injected_hosts(prefix: str, hosts: int, managers: int, *, disks: bool = False) -> Iterator[InjectedSwarm]:
     """Makes a lab whose processes run under the injector, at first without faults. They are in no swarm yet."""
     require_root()
     require_binary("docker", "dockerd", "etcd", "nft")
@@ -100,5 +100,5 @@ def injected_hosts(prefix: str, hosts: int, managers: int) -> Iterator[InjectedS
         patch.setenv("PYSWARM_LAB_DAEMON", shlex.join((*launch, "--config", os.devnull)))
         swarm = InjectedSwarm(lab, hosts, managers, Path(directory))
         lab.down()
-        lab.up(hosts)
+        lab.up(hosts, disks=disks)
         yield swarm

@@ -1,5 +1,6 @@
 """A round of injected faults beside a project in use, and the checks after the faults have ended.
 
+- The status names each fault that hangs.
 - No daemon has exited. A manager or gateway has exited only for a cause that docs/design/supervision.md lists.
 - Within two minutes the swarm has converged by itself, each feature works again, each loop that ran before the
   faults runs, and the status has no problem but true warnings about crashes.
@@ -16,6 +17,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 import pytest
+from injection.hangs import inject_hangs
 from injection.injector import InjectedSwarm, injected_hosts
 from injection.project import Books
 from injection.protocol import PROCESSES, FaultKind, ProcessExit
@@ -54,7 +56,8 @@ def run_round(prefix: str, seed: int, seconds: float) -> None:
     and otherwise one manager and two workers.
     """
     require_binary("restic", "btrfs", "rsync")
-    with injected_hosts(prefix, HOSTS, managers=HOSTS if seed % 2 else 1) as swarm, _explained(swarm):
+    managers = HOSTS if seed % 2 else 1
+    with injected_hosts(prefix, HOSTS, managers, disks=True) as swarm, _explained(swarm):
         swarm.create()
         swarm.wait_etcd()
         project = Books(swarm)
@@ -64,6 +67,7 @@ def run_round(prefix: str, seed: int, seconds: float) -> None:
             loops, problems = _lasting_loops(swarm), _problems(swarm).keys()
             with swarm.lab.causing_incidents(*swarm.hosts) as incidents, observed(swarm, project) as observer:
                 with project.in_use():
+                    inject_hangs(swarm)
                     _inject(swarm, seed, seconds)
                     ended_s, deadline = time.monotonic(), Deadline(CONVERGENCE_TIMEOUT_S)
                     _say(seed, f"{_fault_figures(swarm)}; {_use_figures(project)}")
