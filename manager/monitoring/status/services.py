@@ -408,17 +408,20 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
     """
     name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
     commands = [command_line("pyswarm service update --force", name)]
-    if service.previous_spec is not None:
+    or_undo = ""
+    # A paused rollback is what the user has just asked for, and another would return to the update that failed.
+    if service.previous_spec is not None and _update_state(service) == rollback.PAUSED:
         commands.append(command_line("pyswarm service rollback", name))
+        or_undo = ", or undo it"
     tasks = view.tasks.by_service(service.id)
     failed = _last_failed(task for task in tasks if _has_present_version(service, task))
     if failed is None:
-        explanation = _explain_update(what, update, "Start the update again, or undo it.", tuple(commands))
+        explanation = _explain_update(what, update, f"Start the update again{or_undo}.", tuple(commands))
     else:
         explanation = _explain_task_failure(view, service, failed, is_repeated=False)
         explanation = explanation._replace(
             what=f"{what}: a new task {explanation.what}",
-            remedy=f"{explanation.remedy} Then start the update again, or undo it.",
+            remedy=f"{explanation.remedy} Then start the update again{or_undo}.",
             commands=(*explanation.commands, *commands),
         )
     return _problem(service, _with_lost_settings(view, service, explanation), update.started_at, failed)

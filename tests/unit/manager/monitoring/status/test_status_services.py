@@ -159,6 +159,12 @@ def test_a_paused_update_has_the_failure_of_its_new_task() -> None:
     assert (problem.detail, problem.commands[-1]) == ("denied", "pyswarm service rollback web")
 
 
+def test_a_rollback_is_no_remedy_for_a_paused_rollback() -> None:
+    update = UpdateStatus(state="rollback_paused", started_at=ago(9))
+    (problem,) = status_of(service("web", previous_spec=WEB.spec, update_status=update), running(WEB)).problems
+    assert problem.commands == ("pyswarm service update --force web",)
+
+
 def test_only_an_automatic_rollback_is_a_warning_and_only_for_a_day() -> None:
     done = UpdateStatus(state="rollback_completed", started_at=ago(60))
     tasks = (running(WEB), failed(service("web", on="h1"), age_s=70, err="No such image: app"))
