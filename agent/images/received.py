@@ -4,6 +4,7 @@ When a task needs another build of such an image from the managers, that build t
 somebody built or loaded here keeps its name in that case, and the other build is loaded without a tag.
 """
 
+import threading
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from pyswarm.common.docker.image_content import ImageContent, content_from_text
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.common.system.durable import read_struct, write_durably
 
 log = get_logger("images")
@@ -24,6 +26,12 @@ _MEANING = "the images on this host count as its own"
 MAX_NAMES = 1000
 #: For how many images the content is remembered.
 MAX_CONTENTS = 1000
+
+#: The lists are written in a thread, because a disk that hangs must not stop the event loop and its heartbeats.
+_writer = ThreadPool(max_workers=1, thread_name_prefix="image-lists")
+#: The newest content of each file that is not written yet.
+_unwritten: dict[Path, dict[str, str]] = {}
+_unwritten_lock = threading.Lock()
 
 
 class ReceivedImages:
@@ -105,6 +113,8 @@ class ReceivedImages:
 
 def read_names(path: Path) -> dict[str, str]:
     """Returns the mapping of strings that is stored in a file; empty if the file is missing or damaged."""
+    if (values := _unwritten.get(path)) is not None:
+        return dict(values)
     try:
         return read_struct(path, dict[str, str], _MEANING) or {}
     except FailedPrecondition as exc:
@@ -113,9 +123,22 @@ def read_names(path: Path) -> dict[str, str]:
 
 
 def write_names(path: Path, values: dict[str, str]) -> None:
-    """Writes a mapping of strings to a file durably. A failure is only logged."""
+    """Has a mapping of strings written to a file durably, in the background. ``read_names`` returns the new
+    mapping at once. A failure is only logged.
+    """
+    with _unwritten_lock:
+        _unwritten[path] = dict(values)
+    _writer.submit(_write, path)
+
+
+def _write(path: Path) -> None:
+    if (values := _unwritten.get(path)) is None:
+        return
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_durably(path, msgspec.msgpack.encode(values))
     except OSError as exc:
         log.warning("cannot save the list of images received from the swarm", reason=exc.strerror)
+    with _unwritten_lock:
+        if _unwritten[path] is values:
+            del _unwritten[path]

@@ -302,7 +302,7 @@ class SwarmImages:
         """Writes an image's configuration and its ``wanted`` layers to the stream ``call``, with keepalive
         messages while the engine prepares them.
         """
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        await asyncio.to_thread(self._folder.mkdir, mode=0o700, parents=True, exist_ok=True)
         key = image.content.key
         if key in self.saved.images and await self._store.find(image.id, key) is None:
             source = self.saved.parts(key, wanted)
