@@ -104,7 +104,6 @@ class Loss:
         self._before = Counter[str]()
         self._lost = world.manager
         self._unsent: dict[str, Data] = {}
-        self._lost_at_s = 0.0
         self._admin = Admin(world, model, self.log)
         self._services: dict[str, Any] = {}
         self._volumes: dict[str, Any] = {}
@@ -208,15 +207,15 @@ class Loss:
 
     def _cut_off(self) -> None:
         self._unsent = {name: each.data for name, each in self._lost.volumes.items()}
-        self._lost_at_s = self._world.loop.time()
         self._world.run(self._world.lose(self._lost))
 
     def _allow_promised_data(self) -> None:
+        """Allows the loss that the plan has just stated, which counts back from now."""
         for promise in self.promises.values():
             for name in promise.caches:
                 self._model.expected_in(name).asked.add(())
             for name, loss_s in promise.losses_s.items():
-                since_s, data = self._lost_at_s - loss_s - 1, self._unsent[name]
+                since_s, data = self._world.loop.time() - loss_s - 1, self._unsent[name]
                 least = max((len(then.get(name, ())) for at_s, then in self._history if at_s < since_s), default=0)
                 self._model.expected_in(name).asked.update(data[:count] for count in range(least, len(data)))
 
