@@ -104,12 +104,10 @@ class StepTimer:
             self._counts.set()
 
     async def _run(self) -> None:
-        while True:
-            await self._counts.wait()
-            if (left_s := self._due_s - self._clock.monotonic()) <= 0:
-                self._describe()
-                return
+        while (left_s := self._due_s - self._clock.monotonic()) > 0:
             await self._clock.sleep(left_s)
+            await self._counts.wait()
+        self._describe()
 
     def _describe(self) -> None:
         if self._limit is not None:
