@@ -72,7 +72,7 @@ class StepTimer:
             return
         self.end()
         self._limit, self._due_s = limit, self._clock.monotonic() + limit.limit_s
-        self._timer = TaskGroupOwner("agent").spawn(self._run(), "step-timer")
+        self._timer = TaskGroupOwner("agent").keep(self._run, "step-timer")
 
     def failed(self, error: str) -> None:
         """Notes the error with which an attempt at the step has failed."""
