@@ -188,18 +188,29 @@ _NOTIFY = {
     "test": LazyCommand("commands.notify", "test", "Send a test message from the leader"),
 }
 _STACK = {
+    "backup": LazyCommand("commands.compose.stack_twins", "backup", "Back up all data of the stack"),
     "config": LazyCommand(
         "commands.stack.commands", "config", "Outputs the final config file, after doing merges and interpolations"
     ),
     "deploy": LazyCommand(
         "commands.stack.deploy", "deploy", "Deploy a new stack or update an existing stack", "up"
     ),
+    "diff": LazyCommand("commands.stack.diff", "diff", "Show what 'deploy' would change"),
+    "drill": LazyCommand(
+        "commands.compose.stack_twins", "drill", "Test the backups by starting a sealed copy from them"
+    ),
     "history": LazyCommand("commands.compose.stack_twins", "history", "List the stack's last deployments"),
     "ls": LazyCommand("commands.stack.commands", "ls", "List stacks", "list"),
     "ps": LazyCommand("commands.stack.commands", "ps", "List the tasks in the stack"),
+    "restore": LazyCommand(
+        "commands.compose.stack_twins", "restore", "Put backups in place of all data of the stack"
+    ),
     "rm": LazyCommand("commands.stack.rm", "rm", "Remove one or more stacks", "remove down"),
     "rollback": LazyCommand("commands.compose.stack_twins", "rollback", "Return to an earlier deployment"),
     "services": LazyCommand("commands.stack.commands", "services", "List the services in the stack"),
+    "update": LazyCommand(
+        "commands.compose.stack_twins", "update", "Deploy the images that 'drill --pull' has rehearsed"
+    ),
 }
 _USER = {
     "ca": LazyCommand("commands.user", "ca", "Display or rotate the users' CA"),

@@ -60,6 +60,13 @@ def quoted_command(start: str, *arguments: str | Option) -> str:
     return in_quotes(_spelled(start, arguments, _double_quoted_word))
 
 
+def stack_or_compose(project: str, verb: str, *arguments: str | Option, is_stack: bool) -> str:
+    """Returns a command that ``pyswarm stack`` and ``pyswarm compose`` both have, for a stack or a project."""
+    if is_stack:
+        return command_line("pyswarm stack", verb, project, *arguments)
+    return command_line("pyswarm compose", option("-p", project), verb, *arguments)
+
+
 def in_quotes(line: str) -> str:
     """Returns a command line enclosed in quotes that a reader cannot mistake for those of an argument: the first
     of ``'``, ``"`` and the backtick that the line does not contain, or else curly quotes.

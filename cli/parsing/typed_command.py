@@ -8,7 +8,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from pyswarm.common.command_lines import Option, command_line, option
+from pyswarm.common.command_lines import Option, command_line, option, stack_or_compose
 
 #: The options that answer a question of ``compose up``. They are left out because a suggestion adds one of them
 #: itself.
@@ -52,13 +52,21 @@ def project_noun() -> str:
     return "stack" if typed_stack() else "project"
 
 
+def typed_group() -> str:
+    """Returns the group of the running command: ``stack`` or ``compose``."""
+    return "stack" if typed_stack() else "compose"
+
+
+def typed_listing() -> str:
+    """Returns the advice for a name that belongs to no stack or project."""
+    return "'pyswarm stack ls' lists the stacks" if typed_stack() else "'pyswarm compose ls' lists the projects"
+
+
 def project_command(project: str, verb: str, *arguments: str | Option) -> str:
     """Returns a command line that both ``pyswarm stack`` and ``pyswarm compose`` have, such as that of
     ``rollback``, for the one of them that is running.
     """
-    if typed_stack():
-        return command_line("pyswarm stack", verb, project, *arguments)
-    return command_line("pyswarm compose", option("-p", project), verb, *arguments)
+    return stack_or_compose(project, verb, *arguments, is_stack=bool(typed_stack()))
 
 
 def typed_path(path: str) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.causes import update_facts
+from pyswarm.cli.parsing.typed_command import project_command, typed_stack
 from pyswarm.common.causes import UpdateCause
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.services.canaries import awaiting_text, promote_command, rollback_command
@@ -43,14 +44,14 @@ def project_advice(project: str, services: Iterable[Service]) -> list[str]:
     """Returns the lines that name the project's waiting services and the two commands which end their wait, or no
     lines if no service waits.
     """
-    lines = [
-        f"{service['Spec']['Name']}: {wait_text(service)}" for service in services if awaits_promotion(service)
-    ]
-    if not lines:
+    waiting = {service["Spec"]["Name"]: wait_text(service) for service in services if awaits_promotion(service)}
+    if not waiting:
         return []
-    compose = command_line("pyswarm compose", option("-p", project))
+    promote = command_line("pyswarm compose", option("-p", project), "promote")
+    if typed_stack():
+        promote = " && ".join(map(promote_command, sorted(waiting)))
     return [
-        *sorted(lines),
-        f"To update the other replicas: {command_line(compose, 'promote')}",
-        f"To go back: {command_line(compose, 'rollback')}",
+        *(f"{name}: {text}" for name, text in sorted(waiting.items())),
+        f"To update the other replicas: {promote}",
+        f"To go back: {project_command(project, 'rollback')}",
     ]

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.command_lines import stack_or_compose
 from pyswarm.common.services.drill_summary import drill_summary
 from pyswarm.common.text import abridged
 from pyswarm.common.types.drill import DrillResult, ImageChange, Rehearsal
@@ -24,9 +24,9 @@ def verdict(rehearsal: Rehearsal) -> str:
     return f"{subject} passed{' in part' if result.is_partial else ''}.{summary}"
 
 
-def update_command(rehearsal: Rehearsal) -> str:
+def update_command(rehearsal: Rehearsal, *, is_stack: bool) -> str:
     """Returns the command that deploys what a passed rehearsal has tested."""
-    return command_line("pyswarm compose", option("-p", rehearsal.id), "update", rehearsal.update_id)
+    return stack_or_compose(rehearsal.id, "update", rehearsal.update_id, is_stack=is_stack)
 
 
 def _changes_in_words(changes: Iterable[ImageChange]) -> str:

@@ -122,3 +122,5 @@ class RehearsalInfo(Object, frozen=True):
     rehearsal: Rehearsal
     #: Whether the project is still as it was rehearsed.
     is_current: bool
+    #: Whether it is a stack, and no Compose project.
+    is_stack: bool = False

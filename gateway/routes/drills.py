@@ -43,7 +43,7 @@ async def last_rehearsal(request: web.Request) -> web.Response:
             "UpdateID": last.update_id,
             "IsCurrent": info.is_current,
             "Verdict": verdict(last),
-            "Command": update_command(last) if last.result.outcome == "passed" else "",
+            "Command": update_command(last, is_stack=info.is_stack) if last.result.outcome == "passed" else "",
         }
     )
 

@@ -18,7 +18,7 @@ from support.browser import chromium, opened
 from support.cluster import Cluster
 from support.dashboard import dashboard_of, visit
 from support.env import require_binary, wait_until
-from support.image_registry import LIMITED_ADDRESS, PASSWORD, USER, client_folder, limited_registry
+from support.image_registry import LIMITED_ADDRESS, PASSWORD, USER, client_folder, limited_registry, publish
 from support.volume_commands import IDLE, inside, pyswarm
 from support.webhook_receiver import notifications_of
 
@@ -29,15 +29,6 @@ QUOTA = 150
 _TIMEOUT_S = 600.0
 _MANY = f"{LIMITED_ADDRESS}/v2/many/manifests"
 _MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
-_DATABASE = f"""{postgres.ENV}
-if [ ! -d $PGDATA ]; then
-  chown postgres /data
-  {postgres.AS_POSTGRES} initdb --no-sync --locale=C --wal-segsize=1
-  echo 'host all all all trust' >> $PGDATA/pg_hba.conf
-fi
-rm -f $PGDATA/postmaster.pid
-exec {postgres.AS_POSTGRES} postgres -c listen_addresses='*' -k /tmp
-"""
 _PSQL = "/usr/lib/postgresql/15/bin/psql --host=db --username=postgres -At"
 #: The migration of each release. The third is valid for an empty table.
 MIGRATIONS = {
@@ -52,7 +43,7 @@ class Site:
 
     def __init__(self, swarm: Cluster, folder: Path, requests: Callable[[], list[str]]) -> None:
         self.swarm, self.lab, self.requests = swarm, swarm.lab, requests
-        self._login = f"DOCKER_CONFIG={client_folder(folder / 'client', PASSWORD, LIMITED_ADDRESS)}"
+        self._login = client_folder(folder / "client", PASSWORD, LIMITED_ADDRESS)
 
     def run(self, line: str, exit_code: int = 0) -> str:
         done = self.lab.sh("h1", *shlex.split(line), check=False, timeout_s=_TIMEOUT_S)
@@ -61,15 +52,7 @@ class Site:
         return done.stdout + done.stderr
 
     def publish(self, tag: str, base: str, **env: object) -> str:
-        """Pushes an image, of which the host keeps only the layers of ``base``. Returns its tag and digest."""
-        changes = [f'--change=ENV {name}="{value}"' for name, value in env.items()]
-        container = self.lab.docker("h1", "create", base, "true").stdout.strip()
-        self.lab.docker("h1", "commit", *changes, container, tag)
-        self.lab.docker("h1", "rm", container)
-        pushed = self.lab.sh("h1", "env", self._login, "docker", "push", tag, timeout_s=_TIMEOUT_S).stdout
-        self.lab.docker("h1", "rmi", tag)
-        (digest,) = re.findall(r"digest: (sha256:\w+)", pushed)
-        return f"{tag}@{digest}"
+        return publish(self.lab, self._login, tag, base, **env)
 
     def release(self, number: int) -> str:
         return self.publish(APP, debian_image.NAME, RELEASE=number, MIGRATION=MIGRATIONS[number])
@@ -108,7 +91,7 @@ def shop_project() -> dict[str, Any]:
     every_second = {"interval": "1s", "timeout": "30s", "start_period": "5m"}
     database = {
         "image": DB,
-        "command": ["sh", "-ec", _DATABASE.replace("$", "$$")],
+        "command": ["sh", "-ec", postgres.SERVE_NETWORK.replace("$", "$$")],
         "stop_signal": "SIGINT",
         "volumes": ["data:/data"],
         "healthcheck": {"test": "/usr/lib/postgresql/15/bin/pg_isready --host=127.0.0.1", **every_second},

@@ -11,6 +11,14 @@ _HEALTH = "unit/cli/deploy/waiting/test_health.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "take-over-changes-restarts",
+        "a service that is taken over from a stack keeps its restart condition",
+        "kept_restarts",
+        "    return kept\n",
+        "    return {}\n",
+        "component/cli/deploy/test_take_over.py::test_the_same_file_restarts_no_task_and_runs_no_job",
+    ),
+    safeguard(
         "up-takes-over-a-stack",
         "compose up and down leave a stack alone that they did not make",
         "is_foreign",

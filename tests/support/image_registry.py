@@ -6,6 +6,7 @@ Engines accept a registry at a loopback address without TLS, and each host only 
 
 import base64
 import json
+import re
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -55,6 +56,18 @@ def client_folder(folder: Path, password: str, registry: str = ADDRESS) -> str:
     auth = base64.b64encode(f"{USER}:{password}".encode()).decode()
     (folder / "config.json").write_text(json.dumps({"auths": {registry: {"auth": auth}}}))
     return str(folder)
+
+
+def publish(lab: Lab, config_folder: str, tag: str, base: str, **env: object) -> str:
+    """Pushes an image from h1, which keeps only the layers of ``base``. Returns the image's tag and digest."""
+    changes = [f'--change=ENV {name}="{value}"' for name, value in env.items()]
+    container = lab.docker("h1", "create", base, "true").stdout.strip()
+    lab.docker("h1", "commit", *changes, container, tag)
+    lab.docker("h1", "rm", container)
+    pushed = lab.sh("h1", "env", f"DOCKER_CONFIG={config_folder}", "docker", "push", tag, timeout_s=600).stdout
+    lab.docker("h1", "rmi", tag)
+    (digest,) = re.findall(r"digest: (sha256:\w+)", pushed)
+    return f"{tag}@{digest}"
 
 
 @contextmanager

@@ -26,6 +26,16 @@ fi
 rm -f $PGDATA/postmaster.pid
 exec {AS_POSTGRES} postgres
 """
+#: An empty database in one volume, which other containers reach without a password.
+SERVE_NETWORK = f"""{ENV}
+if [ ! -d $PGDATA ]; then
+  chown postgres /data
+  {AS_POSTGRES} initdb --no-sync --locale=C --wal-segsize=1
+  echo 'host all all all trust' >> $PGDATA/pg_hba.conf
+fi
+rm -f $PGDATA/postmaster.pid
+exec {AS_POSTGRES} postgres -c listen_addresses='*' -k /tmp
+"""
 #: Each of pgbench's transactions adds the same amount to these four.
 _SUMS = (
     "select (select sum(abalance) from pgbench_accounts), (select sum(tbalance) from pgbench_tellers), "

@@ -22,6 +22,7 @@ from support.pages import ROOT
 
 _PACKAGES = ("agent", "cli", "common", "daemon", "gateway", "manager", "overlay", "proto")
 _BUILDERS = ("command_line", "quoted_command")
+_TWIN_BUILDERS = ("project_command", "stack_or_compose")
 #: Stands for an expression in the text of an f-string.
 VALUE = "\0"
 
@@ -179,13 +180,20 @@ def suggestions(path: str, module: ast.Module) -> Iterator[tuple[int, Suggestion
     for statement in module.body:
         for function in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
             for call in ast.walk(function):
-                if _is_call_of(call, *_BUILDERS):
+                if _is_call_of(call, *_BUILDERS) or _twin_verb(call) is not None:
                     for suggestion in _Reader(path, module, function).commands(call):
                         yield call.lineno, suggestion
 
 
 def _is_call_of(node: ast.AST, *names: str) -> bool:
     return isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in names
+
+
+def _twin_verb(node: ast.AST) -> int | None:
+    """Returns the position of the fixed verb in a call that builds a command of both ``stack`` and ``compose``."""
+    if not isinstance(node, ast.Call) or not ast.unparse(node.func).endswith(_TWIN_BUILDERS):
+        return None
+    return next((position for position, given in enumerate(node.args) if isinstance(given, ast.Constant)), None)
 
 
 class _Reader:
@@ -207,6 +215,13 @@ class _Reader:
             for start, *choices in product(self.commands(node.args[0]), *map(self._choices, node.args[1:])):
                 added = [argument for choice in choices for argument in choice]
                 found.append(Suggestion(start.start, (*start.arguments, *added)))
+            return found
+        if (position := _twin_verb(node)) is not None:
+            verb, found = node.args[position].value, []
+            for choices in product(*map(self._choices, node.args[position + 1 :])):
+                added = [argument for choice in choices for argument in choice]
+                found.append(Suggestion(f"pyswarm stack {verb}", (VALUE, *added)))
+                found.append(Suggestion("pyswarm compose", (Option("-p", VALUE), verb, *added)))
             return found
         if _is_call_of(node, "compose_command"):
             return [Suggestion("docker compose", ())]

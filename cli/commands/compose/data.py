@@ -1,5 +1,5 @@
 """The commands ``pyswarm compose backup`` and ``restore``, which back up and restore all data of a project
-together.
+together. ``pyswarm stack`` has the same commands.
 """
 
 import click
@@ -11,6 +11,7 @@ from pyswarm.cli.deploy.project_data.requests import ask, newest_backup, operati
 from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show, wait_until_restarted
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.parsing.spellings import duration_type
+from pyswarm.cli.parsing.typed_command import project_noun, typed_group, typed_listing
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit_lines
 from pyswarm.cli.tasks.log_stream import MOMENT
@@ -39,7 +40,7 @@ def backup(client: Client, store: str, max_pause: float) -> None:
     answer = ask(client, project, "backup", {"Store": store, "MaxPause": max_pause})
     errors = [f"{part['Reason']}; {newest_backup(part)}" for part in answer.get("LeftOut", ())]
     if not errors and not answer.get("Operations"):
-        raise CliError(f"project {project} has no data to back up: 'pyswarm compose ls' lists the projects")
+        raise CliError(f"{project_noun()} {project} has no data to back up: {typed_listing()}")
     for operation_id in answer.get("Operations", ()):
         ended = wait_ended(client, operation(client, operation_id))
         if ended["State"] == "completed":
@@ -47,7 +48,7 @@ def backup(client: Client, store: str, max_pause: float) -> None:
         else:
             errors.append(ended["Error"] or f"the backup of {ended['Name']} was cancelled")
     if errors:
-        raise CliError(escaped(f"not all data of project {project} was backed up: {'; '.join(errors)}"))
+        raise CliError(escaped(f"not all data of {project_noun()} {project} was backed up: {'; '.join(errors)}"))
 
 
 @command("restore", "pyswarm compose restore\npyswarm compose -p shop restore --at 2026-05-01T12:00")
@@ -64,7 +65,7 @@ def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
     if at and replaced:
         raise UsageError("--at and --replaced are incompatible")
     project = project_name()
-    click.get_current_context().with_resource(project_lock(client, project, "compose restore"))
+    click.get_current_context().with_resource(project_lock(client, project, f"{typed_group()} restore"))
     plan = plan_restore(client, project, at=at or "", replaced=replaced)
     show(plan)
     if not (force or plan.running_id or is_confirmed(client)):

@@ -1,4 +1,6 @@
-"""The command ``pyswarm compose drill``, which proves a project's backups by starting a sealed copy from them."""
+"""The command ``pyswarm compose drill``, which proves a project's backups by starting a sealed copy from them.
+``pyswarm stack`` has the same command.
+"""
 
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -14,6 +16,7 @@ from pyswarm.cli.deploy.history.lock import project_path
 from pyswarm.cli.deploy.history.rehearsal import change_lines, last_rehearsal
 from pyswarm.cli.deploy.project_data.requests import operation
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.typed_command import project_noun, typed_listing
 from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, ReportedError
 from pyswarm.cli.shared.messages import advise, conclude, warn_last
 from pyswarm.cli.shared.output import emit, emit_lines, note, table
@@ -41,12 +44,12 @@ def drill(client: Client, includes_large: bool, dry_run: bool, pull: bool) -> No
     pyswarm.drill.skip=true is not started. Ctrl-C cancels the drill.
 
     With --pull, the copy has today's settings and the newer images, and runs the jobs that the services wait for.
-    If it passes, 'compose update' deploys exactly these images.
+    If it passes, 'update' deploys exactly these images.
     """
     project = project_name()
     outlast_elections(client)
     if pull and not _has_newer_images(client, project):
-        conclude(f"No tag of project {project} has a newer image, so there is nothing to rehearse.")
+        conclude(f"No tag of {project_noun()} {project} has a newer image, so there is nothing to rehearse.")
         return
     query = {"all": str(int(includes_large)), "plan": str(int(dry_run)), "pull": str(int(pull))}
     plan = client.post(project_path(project, "drill"), None, **query)
@@ -79,7 +82,7 @@ def _has_newer_images(client: Client, project: str) -> bool:
     project has no services, or if a tag cannot be checked.
     """
     if not listed(client, "services", project):
-        raise CliError(f"project {project} has no services: 'pyswarm compose ls' lists the projects")
+        raise CliError(f"{project_noun()} {project} has no services: {typed_listing()}")
     answer = check_images(client, project)
     if lines := unchecked_lines(answer):
         raise CliError(
@@ -158,7 +161,8 @@ def _show_rehearsal(result: Any) -> None:
         raise ReportedError
     if not result["IsCurrent"]:
         raise CliError(
-            "the project has changed during the rehearsal, so its images cannot be deployed: rehearse again"
+            f"the {project_noun()} has changed during the rehearsal, so its images cannot be deployed: "
+            "rehearse again"
         )
     advise(f"To deploy exactly these images: {result['Command']}")
 

@@ -12,12 +12,12 @@ from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.history.record import Recorder, deployments
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
-from pyswarm.cli.parsing.typed_command import project_command, project_noun, typed_stack
+from pyswarm.cli.parsing.typed_command import project_command, project_noun, typed_group
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.output import Row, emit, emit_lines, list_rows, note, truncated_id, warn
 from pyswarm.cli.shared.units import ago
-from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
+from pyswarm.common.command_lines import in_quotes, option
 from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     from pyswarm.cli.deploy.project_data import restore
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
-    with project_lock(client, project, "stack rollback" if typed_stack() else "compose rollback") as lock:
+    with project_lock(client, project, f"{typed_group()} rollback") as lock:
         plan, restoring = _show(client, project, number or 0, with_data=data, waits=True)
         if any(step.is_created for step in plan.services):
             require_no_compose(client, project, "a rollback would start the project beside them")
@@ -140,11 +140,11 @@ def _show(
 
     plan, restoring = plan_rollback(client, project, number, with_data=with_data), None
     if with_data and not plan.backups:
-        compose = command_line("pyswarm compose", option("-p", project))
+        restore_at = project_command(project, "restore", option("--at", "TIME"))
         raise CliError(
             f"no backup was taken on leaving deployment {plan.number}, so nothing was rolled back: "
             f"{in_quotes(project_command(project, 'history'))} shows which deployments have one, and "
-            f"{quoted_command(compose, 'restore', option('--at', 'TIME'))} restores the data of another time"
+            f"{in_quotes(restore_at)} restores the data of another time"
         )
     if with_data and not plan.replaced:
         restoring = restore.plan_restore(client, project, backup_ids=plan.backups)

@@ -13,6 +13,7 @@ from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.history.rehearsal import change_lines, rehearsed_changes
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.typed_command import project_noun, typed_group
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.messages import advise, conclude
 from pyswarm.cli.shared.output import emit, emit_lines, warn
@@ -41,7 +42,7 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     project = project_name()
-    with project_lock(client, project, "compose update") as lock:
+    with project_lock(client, project, f"{typed_group()} update") as lock:
         emit_lines(change_lines(rehearsed_changes(client, project, update_id)))
         backup_ids = () if no_backup else DeploymentBackup(client, project, is_required=True).take_all()
         # Commands such as 'service update' do not wait for the lock. The rehearsal is asked about again for their
@@ -58,7 +59,8 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
             names = [spec["Name"] for spec in specs]
             after = wait_until_up(client, project, names, before, is_changed=True, way_back=recorder.way_back)
     advice = project_advice(project, after.services.values())
-    conclude(f"Project {project} runs the rehearsed images{' on its canaries' if advice else ''}")
+    noun = project_noun().capitalize()
+    conclude(f"{noun} {project} runs the rehearsed images{' on its canaries' if advice else ''}")
     advise(*advice)
 
 

@@ -5,8 +5,9 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import project_path
+from pyswarm.cli.parsing.typed_command import project_command, project_noun
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import in_quotes, option
 from pyswarm.common.text import excerpt
 
 
@@ -25,10 +26,10 @@ def rehearsed_changes(client: Client, project: str, update_id: str) -> list[Any]
     elif last["Outcome"] != "passed":
         reason = f"update {update_id} has not passed its last rehearsal"
     elif not last["IsCurrent"]:
-        reason = f"project {project} has changed since the rehearsal"
+        reason = f"{project_noun()} {project} has changed since the rehearsal"
     else:
         return list(last["Plan"]["Images"])
-    again = quoted_command("pyswarm compose", option("-p", project), "drill", option("--pull"))
+    again = in_quotes(project_command(project, "drill", option("--pull")))
     raise CliError(f"nothing was deployed, as {reason}: rehearse again with {again}")
 
 

@@ -80,8 +80,15 @@ def _has_pool(network: Network, wanted: IPAMConfig) -> bool:
     return any(all(pool.get(field) == wanted.get(field) for field in fields) for pool in pools)
 
 
-def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:
-    """Returns the line to print if ``compose up`` finds nothing to change in the services ``names``.
+def nothing_to_do(
+    project: str,
+    snapshot: ProjectSnapshot,
+    names: Collection[str],
+    limits: Iterable[str],
+    *,
+    noun: str = "project",
+) -> str:
+    """Returns the line to print if a deployment has nothing to change in the services ``names``.
 
     The line calls the project up to date, unless an earlier update is unfinished or there are ``limits``: caveats
     such as "only the selected services were compared".
@@ -95,5 +102,5 @@ def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str
     if behind:
         caveats.append(f"an earlier update of {', '.join(behind)} is not finished")
     if caveats:
-        return f"Nothing to change in project {project}, but {'; '.join(caveats)}"
-    return f"Project {project} is up to date"
+        return f"Nothing to change in {noun} {project}, but {'; '.join(caveats)}"
+    return f"{noun.capitalize()} {project} is up to date"

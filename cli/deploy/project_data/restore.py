@@ -9,6 +9,7 @@ from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
+from pyswarm.cli.parsing.typed_command import project_command, project_noun, typed_stack
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
@@ -17,7 +18,7 @@ from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
-from pyswarm.common.command_lines import command_line, option, quoted_command
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped
 
 
@@ -55,7 +56,7 @@ def plan_restore(
         reasons = [f"{part['Volume']}: {_why_left_out(part)}" for part in left_out]
         # The longest reason is the one that names a command, if any does.
         reason = max(reasons, key=len, default="it has no data")
-        raise CliError(escaped(f"nothing of project {project} can be restored: {reason}"))
+        raise CliError(escaped(f"nothing of {project_noun()} {project} can be restored: {reason}"))
     return RestorePlan(
         project,
         parts,
@@ -109,7 +110,7 @@ def show_stop(project: str, mount_points: Sequence[str]) -> None:
 
     If ``project`` is empty, the text speaks of the service that uses the data.
     """
-    stopped = "project" if project else "service"
+    stopped = project_noun() if project else "service"
     emit(f"The {stopped} is stopped for the swap, and its present data is kept.")
     for ref in mount_points:
         emit(escaped(f"{ref} is a mount point, so the {stopped} is also stopped while that backup is written."))
@@ -148,7 +149,7 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
 def show_replaced(project: str, time: str) -> None:
     """Prints the command that brings back the data that a restore has replaced."""
     note(f"The replaced data is kept with each volume, under a name that ends with {time}.")
-    way_back = command_line("pyswarm compose", option("-p", project), "restore", option("--replaced", time))
+    way_back = project_command(project, "restore", option("--replaced", time))
     note(f"  Bring it back: {way_back}")
 
 
@@ -162,6 +163,7 @@ def wait_until_restarted(client: Client, project: str) -> None:
     }
     if stopped := sorted(name for name, service in non_jobs.items() if is_stopped(service)):
         start = quoted_command("pyswarm compose", option("-p", project), "start")
+        start = "the next deployment" if typed_stack() else start
         warn_last([f"stopped as before: {', '.join(stopped)}; {start} starts them"])
     if names := sorted(name for name, service in non_jobs.items() if not is_stopped(service)):
         wait_until_up(client, project, names, snapshot, is_changed=True)

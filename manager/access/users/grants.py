@@ -3,7 +3,7 @@
 The options of ``user update`` replace the user's lists, so each command repeats what the user has.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.secrets_configs import FileKind
@@ -22,10 +22,13 @@ def domain_grant(user: User, domain: str) -> str:
     return quoted_command("pyswarm user update", user.name, *options)
 
 
-def file_grant(user: User, needed: Iterable[tuple[FileKind, str]]) -> str:
+def file_grant(user: User, needed: Collection[tuple[FileKind, str]]) -> str:
     """Returns the quoted command that adds secrets and configs, given by kind and name, to those of the user."""
-    names = {"secret": user.secrets, "config": user.configs}
-    granted: dict[tuple[FileKind, str], None] = {}
-    for kind, name in needed:
-        granted |= dict.fromkeys((kind, each) for each in (*names[kind], name))
-    return quoted_command("pyswarm user update", user.name, *(option(f"--{kind}", name) for kind, name in granted))
+
+    def names(kind: FileKind, granted: tuple[str, ...]) -> list[str]:
+        added = [name for of_kind, name in needed if of_kind == kind]
+        return list(dict.fromkeys([*granted, *added])) if added else []
+
+    secrets = (option("--secret", name) for name in names("secret", user.secrets))
+    configs = (option("--config", name) for name in names("config", user.configs))
+    return quoted_command("pyswarm user update", user.name, *secrets, *configs)

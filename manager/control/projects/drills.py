@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import in_quotes, option
 from pyswarm.common.errors import NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -62,12 +62,11 @@ class DrillControl(ControlHandlers):
         """Returns the project's last rehearsal, and whether the project has changed since."""
         await self._raft.read_barrier()
         view = self._store.view
-        if (last := callers_view(view).rehearsals.get(request.name)) is None:
-            command = quoted_command(
-                "pyswarm compose", option("-p", excerpt(request.name)), "drill", option("--pull")
-            )
+        visible = callers_view(view)
+        if (last := visible.rehearsals.get(request.name)) is None:
+            command = in_quotes(data.project_command(visible, excerpt(request.name), "drill", option("--pull")))
             raise NotFound(f"project {excerpt(request.name)} has no rehearsal: {command} makes one")
-        return object_reply(RehearsalInfo(last, rehearsal.is_current(view, last)))
+        return object_reply(RehearsalInfo(last, rehearsal.is_current(view, last), data.is_stack(view, last.id)))
 
     def _plan(self, view: View, request: pb.ProjectDataRequest) -> tuple[PlannedDrill, str]:
         """Returns the plan for the caller's drill and, for a rehearsal, the project's key. Raises PermissionDenied

@@ -6,7 +6,7 @@ the level that is expected of the project. A copy's output goes only into ``log`
 
 from collections.abc import Iterator
 
-from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.command_lines import option
 from pyswarm.common.docker.labels import DRILL_EVERY_LABEL, DRILL_SKIP_LABEL
 from pyswarm.common.types.drill import DrillResult, ProjectDrills
 from pyswarm.common.types.status import Problem, Severity
@@ -49,7 +49,7 @@ def _restore_problem(view: View, project: str, result: DrillResult) -> Problem:
         since=result.at,
         cause=sentence(result.report.error),
         remedy="Check the backup store, make new backups, and drill them.",
-        commands=(command_line("pyswarm compose", option("-p", project), "backup"), _drill_command(view, project)),
+        commands=(data.project_command(view, project, "backup"), _drill_command(view, project)),
     )
 
 
@@ -62,7 +62,7 @@ def _shortfall_problem(view: View, drills: ProjectDrills, expected: str) -> Prob
     commands = [_drill_command(view, project)]
     volumes = data.volumes_of(view, project)
     if len(choice.latest_backups(view, volumes)) < len(volumes):
-        commands.insert(0, command_line("pyswarm compose", option("-p", project), "backup"))
+        commands.insert(0, data.project_command(view, project, "backup"))
     if last.outcome == "not run":
         shortfall = "cannot run"
         advice = f"The label {DRILL_EVERY_LABEL}=0 ends the project's scheduled drills."
@@ -90,4 +90,4 @@ def _drill_command(view: View, project: str) -> str:
     """Returns the command that drills all of the project's data."""
     backups = choice.latest_backups(view, data.volumes_of(view, project)).values()
     flags = [option("--all")] if any(large.has_large_data(view, backup) for backup in backups) else []
-    return command_line("pyswarm compose", option("-p", project), "drill", *flags)
+    return data.project_command(view, project, "drill", *flags)

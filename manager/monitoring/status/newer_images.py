@@ -10,6 +10,7 @@ from pyswarm.common.types.image_checks import ImageNotice, NewerImage
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.image_checks.tags import newer_images
 from pyswarm.manager.volume_data.drills.rehearsal import can_rehearse, is_current, known_update
+from pyswarm.manager.volume_data.projects import data
 
 
 def image_notices(view: View) -> tuple[ImageNotice, ...]:
@@ -30,9 +31,9 @@ def _notice(view: View, project: str, images: tuple[NewerImage, ...]) -> ImageNo
     owner = f"project {project}" if project else abridged([image.service for image in images])
     rehearsal = rehearsal_for(view, project)
     if rehearsal is not None and rehearsal.result.outcome == "passed":
-        command = update_command(rehearsal)
+        command = update_command(rehearsal, is_stack=data.is_stack(view, project))
     elif project and can_rehearse(view, project):
-        command = command_line("pyswarm compose", option("-p", project), "drill", option("--pull"))
+        command = data.project_command(view, project, "drill", option("--pull"))
     else:
         command = command_line("pyswarm image outdated")
     return ImageNotice(

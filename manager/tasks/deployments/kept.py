@@ -19,6 +19,7 @@ from pyswarm.common.docker.labels import (
     IMAGE_VOLUMES_LABEL,
     PORT_HOST_LABEL,
     PORTS_ALLOW_LABEL,
+    PROJECT_LABEL,
     PROTECTION_LABELS,
 )
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
@@ -87,7 +88,7 @@ def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> Se
     Data that both specs mount goes to the container path in ``spec``, where the earlier image looks for it, and
     keeps its present volume options. Beyond that, the service keeps the data mounts of ``present``, or gets those
     of ``spec`` back if the data is rolled back too (``goes_back``). If the service ends up with the same data as
-    now, it also keeps the present settings that place it with its data.
+    now, it also keeps the present settings that place it with its data, unless it becomes a stack's service again.
     """
     old, new = data_mounts(spec), data_mounts(present)
     mounts: list[Mount] = []
@@ -104,7 +105,8 @@ def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> Se
     in_order = present.task_template.container_spec.mounts
     spec = _with_container(spec, mounts=in_order if _by_target(mounts) == _by_target(in_order) else tuple(mounts))
     is_same = set(map(_source, data_mounts(spec))) == set(map(_source, new))
-    return _with_placement(spec, present) if is_same else spec
+    undoes_take_over = PROJECT_LABEL in present.labels and PROJECT_LABEL not in spec.labels
+    return _with_placement(spec, present) if is_same and not undoes_take_over else spec
 
 
 def data_mounts(spec: ServiceSpec) -> list[Mount]:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import abridged, excerpt
@@ -70,7 +70,9 @@ def plan_drill(
 def require_services(view: View, project: str) -> None:
     """Raises NotFound if the project has no services."""
     if not present_services(view, project):
-        raise NotFound(f"project {excerpt(project)} has no services: 'pyswarm compose ls' lists the projects")
+        raise NotFound(
+            f"project {excerpt(project)} has no services: 'pyswarm stack ls' lists all stacks and projects"
+        )
 
 
 def plan_copies(
@@ -121,7 +123,7 @@ def project_backups(
         raise FailedPrecondition(f"project {project} keeps no data, so there are no backups to drill")
     backups, obstacles = choice.latest_backups(view, volumes), {}
     if not backups:
-        command = quoted_command("pyswarm compose", option("-p", project), "backup")
+        command = in_quotes(data.project_command(view, project, "backup"))
         raise FailedPrecondition(f"project {project} has no good backup within reach: make one with {command}")
     for volume in volumes:
         if volume.id in withheld:

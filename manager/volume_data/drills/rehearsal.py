@@ -3,6 +3,7 @@
 1. The update has the services that are known to have a newer image. A scheduled job is not run, so it is part of
    the update only if another service rehearses its image.
 2. The jobs that services wait for are run. So is a job that gets a newer image, because its update runs it.
+   A service that has exited with 0 and is not restarted, such as a stack's migration, counts as a job.
 3. A rehearsal is refused if it has to leave out a changed service, such a job, or a service with data on which
    these depend. None of them is optional. Without ``depends_on``, they may use the data of any other service, so
    a service whose data is not restored then counts too.
@@ -21,7 +22,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import UNCHECKED, added_volumes, moved_volumes
-from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, PROJECT_LABEL, SCHEDULE_LABEL
+from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, SCHEDULE_LABEL
 from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged
@@ -72,14 +73,9 @@ def is_current(view: View, rehearsal: Rehearsal) -> bool:
 
 
 def can_rehearse(view: View, project: str) -> bool:
-    """Returns whether ``compose up`` has made the project, and the project has a backup if it has data."""
+    """Returns whether the project has a backup, or no data."""
     volumes = data.volumes_of(view, project)
-    has_backup = not volumes or bool(choice.latest_backups(view, volumes))
-    return has_backup and _is_from_compose(present_services(view, project))
-
-
-def _is_from_compose(services: Iterable[Service]) -> bool:
-    return any(PROJECT_LABEL in service.spec.labels for service in services)
+    return not volumes or bool(choice.latest_backups(view, volumes))
 
 
 def plan_rehearsal(
@@ -90,17 +86,13 @@ def plan_rehearsal(
     """
     require_services(view, project)
     services, update = present_services(view, project), known_update(view, project)
-    if not _is_from_compose(services):
-        raise FailedPrecondition(
-            f"the stack {project} was not made by 'compose up', so it has no history to undo an update: deploy it "
-            "with 'pyswarm compose up --take-over' first"
-        )
     past = _todays_services(view, services, {change.service for change in update})
     tested = {change.service: change for change in update if _is_started(past[change.service])}
     if not tested:
-        command = quoted_command("pyswarm compose", option("-p", project), "pull")
+        pull = quoted_command("pyswarm compose", option("-p", project), "pull")
+        remedy = "deploy the stack again" if data.is_stack(view, project) else f"use {pull} and then 'up'"
         raise FailedPrecondition(
-            f"only scheduled jobs have newer images, and no rehearsal runs them: use {command} and then 'up'"
+            f"only scheduled jobs have newer images, and no rehearsal runs them: {remedy}"
             if update
             else f"no newer image is known for project {project}: 'pyswarm image outdated' asks the registries"
         )

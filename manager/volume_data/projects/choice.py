@@ -188,7 +188,7 @@ def _require_backups(view: View, ids: Iterable[str], usable: Iterable[Backup]) -
         why = "it is damaged"
     else:
         why = "the host that keeps it is down"
-    raise NotFound(f"backup {excerpt(missing)} cannot be used, as {why}: 'compose restore --at' takes others")
+    raise NotFound(f"backup {excerpt(missing)} cannot be used, as {why}: 'restore --at' takes others")
 
 
 def _why_none(request: ProjectRestoreRequest) -> str:

@@ -1,10 +1,11 @@
-"""Finds the services of a Compose project, and the volumes and host paths with its data. Pure."""
+"""Finds the services of a stack or Compose project, and the volumes and host paths with its data. Pure."""
 
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.command_lines import Option, stack_or_compose
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.project_data import Part
 from pyswarm.common.volumes.names import on_host
@@ -24,6 +25,17 @@ def services_of(view: View, project: str) -> list[Service]:
     """Returns the project's services, sorted by name."""
     found = (service for service in view.services.values() if service.spec.labels.get(STACK_LABEL) == project)
     return sorted(found, key=lambda service: service.spec.name)
+
+
+def is_stack(view: View, project: str) -> bool:
+    """Returns whether the project has services, and ``compose up`` has made none of them."""
+    services = services_of(view, project)
+    return bool(services) and all(PROJECT_LABEL not in service.spec.labels for service in services)
+
+
+def project_command(view: View, project: str, verb: str, *arguments: str | Option) -> str:
+    """Returns a command of ``pyswarm stack`` for a stack, and its twin in ``pyswarm compose`` for a project."""
+    return stack_or_compose(project, verb, *arguments, is_stack=is_stack(view, project))
 
 
 def volumes_of(view: View, project: str) -> list[Volume]:

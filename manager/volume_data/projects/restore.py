@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage
-from pyswarm.common.command_lines import command_line, option, quoted_command
+from pyswarm.common.command_lines import in_quotes, option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service
@@ -103,8 +103,8 @@ def _begin(
         if earlier is not None:
             # A second swap would put its replaced data back, or give the restored data that name.
             text = f"{data.shown(tx.view, planned.volume)} was swapped by an earlier attempt"
-            compose = command_line("pyswarm compose", option("-p", op.spec.name))
-            restore = quoted_command(compose, "restore", option("--replaced", earlier.result))
+            replaced_option = option("--replaced", earlier.result)
+            restore = in_quotes(data.project_command(tx.view, op.spec.name, "restore", replaced_option))
             way_back = "" if replaced else f": {restore} brings its data back"
             op = replace(op, warnings=(*op.warnings, text + way_back))
             continue
@@ -310,7 +310,7 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.completed(part, part.result))
     if failed := [part for part in parts if part.state is not OperationState.RUNNING]:
-        if _is_of_project(op):
+        if _is_of_project(op) and (state.stays_stopped or not data.is_stack(tx.view, op.spec.name)):
             compose_start = quoted_command("pyswarm compose", option("-p", op.spec.name), "start")
             commands = [] if state.stays_stopped else [compose_start]
         else:

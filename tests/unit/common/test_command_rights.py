@@ -57,6 +57,11 @@ CALLS = {
     "service scale": calls.UPDATE_SERVICE,
     "network update": calls.UPDATE_NETWORK,
     "service update": calls.UPDATE_SERVICE,
+    "stack backup": calls.BACKUP_PROJECT,
+    "stack drill": calls.DRILL_PROJECT,
+    "stack restore": calls.RESTORE_PROJECT,
+    "stack rollback": calls.ROLLBACK_PROJECT,
+    "stack update": calls.CREATE_DEPLOYMENT,
     "swarm": calls.UPDATE_CLUSTER,
     "user": calls.UPDATE_USER,
     "volume adopt": calls.ADOPT_VOLUME,
@@ -73,7 +78,7 @@ CALLS = {
 #: The commands that need a route which only admins may use.
 BY_ROUTE = ("network check", "node add", "support")
 #: The last words of the commands that only read, or that run on a host without the API.
-FOR_EVERYBODY = {"outdated", "doctor", "info", "inspect", "logs", "ls", "ps", "status", "wait", "why"}
+FOR_EVERYBODY = {"outdated", "doctor", "history", "info", "inspect", "logs", "ls", "ps", "status", "wait", "why"}
 
 
 def test_the_roles_are_those_of_the_calls() -> None:

@@ -11,6 +11,7 @@ from support.simulated.world import World, simulated_swarm
 
 pytestmark = pytest.mark.slow
 
+STACK = ("--resolve-image", "never", "-c", "compose.yaml", "app")
 UP = ("compose", "-p", "app", "up", "-d", "--pull", "never")
 SERVICES: dict[str, Any] = {
     "db": {"image": "postgres:16", "volumes": ["data:/var/lib/postgresql/data"], "secrets": ["key"]},
@@ -44,7 +45,7 @@ def condition(world: World, name: str) -> str:
 def world(tmp_path: Path) -> Iterator[World]:
     with simulated_swarm(tmp_path, 1, mock.Mock(), workers=1) as made:
         write(tmp_path, SERVICES)
-        run(made, "stack", "deploy", "--resolve-image", "never", "-c", "compose.yaml", "app")
+        run(made, "stack", "deploy", *STACK)
         yield made
 
 
@@ -53,6 +54,14 @@ def test_the_same_file_restarts_no_task_and_runs_no_job(world: World) -> None:
     run(world, *UP, "--take-over")
     assert "is up to date" in run(world, *UP)
     assert (task_ids(world), condition(world, "db")) == (before, "any")
+
+
+def test_a_rollback_makes_the_project_a_stack_again(world: World) -> None:
+    before = task_ids(world)
+    run(world, *UP, "--take-over")
+    run(world, "compose", "-p", "app", "rollback", "1")
+    assert "Stack app is up to date" in run(world, "stack", "diff", *STACK)
+    assert task_ids(world) == before
 
 
 def test_a_restart_condition_stays_until_the_file_names_another(world: World, tmp_path: Path) -> None:

@@ -337,10 +337,36 @@ def test_a_project_without_data_is_rehearsed_and_updated_too(shop: Shop) -> None
     assert shop.image("web") == new
 
 
-def test_no_rehearsal_runs_with_an_unchecked_tag_or_for_a_stack(shop: Shop) -> None:
-    shop.run(f"stack deploy -d -c {shop.world.write_stack({'web': {'image': APP}}, {})} blog")
+def test_a_stack_is_backed_up_rehearsed_and_updated_without_files(shop: Shop) -> None:
+    migrate = {"image": APP, "deploy": {"restart_policy": {"condition": "on-failure"}}}
+    file = shop.world.write_stack({"db": SERVICES["db"], "migrate": migrate, "web": {"image": APP}}, {"data": {}})
+    shop.run(f"stack deploy -d -c {file} app")
+    shop.world.wait(10)
+
+    def complete(tx: Any) -> None:
+        (task,) = tx.view.tasks.by_service(tx.view.services.find("app_migrate").id)
+        tx.update(replace(task, status=replace(task.status, state=TaskState.COMPLETE, ended_at=tx.now)))
+
+    shop.world.run(shop.world.store.update(complete))
+    assert "make one with 'pyswarm stack backup app'" in shop.run("stack drill app", is_ok=False)
+    shop.run("stack backup app")
+    assert "The drill passed" in shop.run("stack drill app")
+    assert shop.copies().keys() == {"app_db", "app_web"}
+    assert "Bring it back: pyswarm stack restore app --replaced" in shop.run("stack restore --force app")
+
+    new = shop.registry.publish(APP, 2)
+    shop.run("image outdated")
+    assert shop.notice()["Command"] == "pyswarm stack drill app --pull"
+    command = shop.run("stack drill --pull app").splitlines()[-1].partition(": ")[2]
+    assert shop.copies()["app_migrate"].is_job
+    assert command == shop.notice()["Command"]
+    assert "Stack app runs the rehearsed images" in shop.run(command)
+    assert shop.image("web") == shop.image("migrate") == new
+    assert "is up to date" in shop.run(f"stack diff --exit-code -c {file} app")
+
+
+def test_no_rehearsal_runs_with_an_unchecked_tag(shop: Shop) -> None:
     shop.deploy()
-    assert "was not made by 'compose up'" in shop.run("compose -p blog drill --pull", is_ok=False)
     assert "has no services" in shop.run("compose -p absent drill --pull", is_ok=False)
     shop.registry.refusal = TagLookup(error="denied")
     assert "denied. Nothing was rehearsed" in shop.run("compose drill --pull", is_ok=False)

@@ -1,0 +1,42 @@
+"""Shows a plan, for ``compose diff`` and ``stack diff``."""
+
+from collections.abc import Iterator
+
+from pyswarm.cli.deploy.planning.plan import ProjectPlan
+from pyswarm.cli.deploy.planning.spec_diff import difference_line
+from pyswarm.cli.shared.errors import ReportedError
+from pyswarm.cli.shared.output import emit_lines
+
+
+def show_diff(lines: list[str], unchanged: str, *, exit_code: bool) -> None:
+    """Prints the lines of a diff, or else the line ``unchanged``. With ``exit_code``, a diff fails the command."""
+    emit_lines(lines or [unchanged])
+    if lines and exit_code:
+        raise ReportedError
+
+
+def plan_lines(plan: ProjectPlan) -> Iterator[str]:
+    """Yields the lines that show what a deployment would do: ``+`` for what is created, ``~`` for what changes,
+    and ``-`` for what is removed.
+    """
+    steps = plan.steps
+    yield from (
+        f"+ volume {directory.volume} on {host.name}, from {directory.portable}" for directory, host in plan.seeds
+    )
+    yield from (
+        f"+ volume {ref}, with its present files" for recording in plan.recordings for ref in recording.new_refs
+    )
+    yield from (f"~ {change}" for change in plan.volumes)
+    yield from (line for edits in plan.edits for line in edits.lines())
+    yield from (f"+ network {spec['Name']}" for spec in steps.networks)
+    yield from (f"~ {change}" for change in steps.isolations)
+    yield from (f"+ {file.kind} {file.spec['Name']}" for file in steps.new_files)
+    yield from (f"~ {file.kind} {file.spec['Name']}" for file in steps.present_files)
+    yield from (
+        f"- service {name}" for service in steps.gone if (name := service["Spec"]["Name"]) not in plan.services
+    )
+    for name, change in sorted(plan.services.items()):
+        note = ": remove and create, as a mode cannot be changed" if change.action == "replace" else ""
+        yield f"{'+' if change.action == 'create' else '~'} service {name}{note}"
+        yield from map(difference_line, change.differences)
+        yield from (f"    ~ {reason}" for reason in change.reasons)
