@@ -37,6 +37,8 @@ SETTINGS = {
         "--stack blog,shop": "blog,shop",
         "--allow bind,exec": "bind,exec",
         "--domain shop.test": "shop.test",
+        "--secret mail_key": "mail_key",
+        "--config mail_conf": "mail_conf",
         "--volume-allowance 3g": "3GiB",
     }),
     "node update h2": ("node inspect h2", {
@@ -63,7 +65,7 @@ def test_every_setting_has_a_row() -> None:
     rows = {" ".join(line.split()[:2]): settings for line, (_, settings) in SETTINGS.items()}
     # The others change a spec, which `inspect` prints whole.
     others = {path for path in all_commands() if path.endswith(" update")} - set(rows)
-    assert others == {"service update", "secret update", "config update", "network update", "compose update"}
+    assert others == {f"{noun} update" for noun in ("service", "secret", "config", "network", "compose", "stack")}
     for path, settings in rows.items():
         names = {name for name, option in options_of(path).items() if not option.hidden}
         assert names <= set(" ".join([*settings, NOT_SHOWN, NOT_TRIED]).split()), path
