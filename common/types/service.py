@@ -385,6 +385,9 @@ class Canaries(Object, frozen=True):
     #: None if the stable version had no domain.
     stable_domain_port: int | None = None
     stable_domain_target: DomainTarget = DomainTarget()
+    #: While a rotation replaces the replicas: the IDs of the versions of secrets and configs that the stable
+    #: version had before. The service returns to these versions if the rotation fails.
+    rotated_from: tuple[str, ...] = ()
 
 
 class ScheduleStatus(Object, frozen=True):

@@ -86,8 +86,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "bad-version-again",
         "a service does not follow again to a version from which it went back",
         "due_for",
-        "with_newest(view, service.spec, follower=service.id)",
-        "with_newest(view, service.spec)",
+        "with_newest(view, spec, follower=service.id)",
+        "with_newest(view, spec)",
         f"{VERSIONS}::test_a_version_that_no_task_survives_is_rolled_back_and_the_reason_told",
     ),
     safeguard(

@@ -105,8 +105,7 @@ class UpdateWalk:
             for node_id in ("node-h1", "node-h2"):
                 await self.swarm.agents.heal(node_id)
                 await self.swarm.agents.set_availability(node_id, NodeAvailability.ACTIVE)
-        elif event == "update" and (self.has_room or self.user.service("web").awaits_promotion):
-            # On full hosts, a waiting replica would take the room of a new task that is replaced before it runs.
+        elif event == "update":
             await self.user.update("web", image=f"{self.user.image('web')}.1", **self.spec)
 
     async def watch(self, *properties: Callable[["UpdateWalk"], None], duration_s: float) -> None:

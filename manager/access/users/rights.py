@@ -49,7 +49,7 @@ from pyswarm.manager.access.users.visibility import owns, sees, stacks_in_words,
 from pyswarm.manager.access.users.volumes import require_own_volumes
 from pyswarm.manager.consensus.state import Stored, Transaction, View
 from pyswarm.manager.consensus.state.references import file_object, users_of
-from pyswarm.manager.resources.fileversions.following import followed
+from pyswarm.manager.resources.fileversions.following import followed, following_specs
 from pyswarm.manager.resources.volume_records.groups import group_of
 
 #: The permission that lets an operator's services use the swarm's own credentials for registries.
@@ -273,11 +273,11 @@ def _check_followers(user: User, new: Secret | Config, view: View) -> None:
     and the user may not change that service's tasks.
     """
     kind = key_of(new)[0]
-    for service in users_of(view, new):
-        if (kind, file_of(new.id)) not in followed(service.spec.task_template):
-            continue
+    for service in users_of(view, new, previous=True):
         try:
-            _check_tasks(user, service.spec, service.spec, view)
+            for spec in following_specs(service):
+                if (kind, file_of(new.id)) in followed(spec.task_template):
+                    _check_tasks(user, spec, spec, view)
         except PermissionDenied:
             if sees(user, service, view):
                 raise

@@ -314,7 +314,7 @@ def _with_context(
         facts.append(f"Tasks running: {counts.running_tasks} of {counts.desired_tasks}.")
     if rollback.is_halted(service):
         facts.append(f"The {_update_or_rollback(service)} is paused.")
-    if _may_rollback_help(service, placement):
+    if not task.is_stranded and _may_rollback_help(service, placement):
         back = command_line("pyswarm service rollback", name)
         explanation = explanation._replace(
             remedy=f"{explanation.remedy} Or undo the update.", commands=(*explanation.commands, back)

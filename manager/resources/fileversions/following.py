@@ -4,13 +4,13 @@ A reference in a stored spec has the ID of a version. If its name has no version
 secret or config: it gets each new version (``common.docker.secret_versions``).
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKey, FileUse, file_uses
-from pyswarm.common.types import ContainerSpec, Service, TaskSpec
+from pyswarm.common.types import ContainerSpec, Service, ServiceSpec, TaskSpec
 
 #: The id of a version for each secret or config.
 Versions = Mapping[FileKey, str]
@@ -22,6 +22,21 @@ def followed(template: TaskSpec) -> dict[FileKey, str]:
     now.
     """
     return {(use.kind, file_of(use.id)): use.id for use in _following(template)}
+
+
+def following_specs(service: Service) -> list[ServiceSpec]:
+    """Returns the service's specs that get new versions: its current spec and, while it has canaries, the previous
+    spec, which its other replicas run.
+    """
+    stable = service.previous_spec if service.canaries is not None else None
+    return [service.spec] if stable is None else [service.spec, stable]
+
+
+def followed_by(specs: Sequence[ServiceSpec]) -> dict[FileKey, str]:
+    """Returns what ``followed`` does, for several specs. The first spec that follows a secret or config decides
+    about its version.
+    """
+    return {key: version for spec in reversed(specs) for key, version in followed(spec.task_template).items()}
 
 
 def _following(template: TaskSpec) -> list[FileUse]:

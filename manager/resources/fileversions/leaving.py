@@ -12,7 +12,7 @@ from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Config, LeftBy, Secret, Service, TaskSpec
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.references import file_content
-from pyswarm.manager.resources.fileversions.following import followed
+from pyswarm.manager.resources.fileversions.following import followed, followed_by, following_specs
 
 #: For how many services a version says why they left it: no object may grow without end.
 MAX_REASONS = 100
@@ -32,7 +32,7 @@ def leave(
     """
     before = followed(template)
     messages = []
-    for (kind, file_id), version in followed(service.spec.task_template).items():
+    for (kind, file_id), version in followed_by(following_specs(service)).items():
         kept = before.get((kind, file_id), version)
         file = file_content(tx.view, kind, version)
         if file is None or number_of(version) <= number_of(kept):

@@ -6,7 +6,8 @@ other slots run the *stable* version, which is the service's previous spec, unti
 - The rolling update works as usual, but compares each task with the version of its own slot. Where it would
   complete, it awaits promotion instead. It is then still under way, so a canary's failure fails the update.
 - A further update replaces the canaries, and keeps the stable version as the previous spec.
-- A restart, and a change of nothing but the versions of secrets and configs, go to both versions.
+- A restart, and a change of nothing but the versions of secrets and configs, go to both versions. If such a
+  rotation fails during the wait, the service is rolled back to the stable version as it was before.
 - A rollback, an update back to the stable version, and the removal of the label end the canaries.
 - If the update follows another that is unfinished, the stable version is the one that most replicas run.
 
@@ -20,13 +21,23 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
-from pyswarm.common.types import EndpointSpec, Node, PortConfig, Service, ServiceSpec, Task, TaskEvent
+from pyswarm.common.types import (
+    EndpointSpec,
+    Node,
+    PortConfig,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskEvent,
+    UpdateStatus,
+)
 from pyswarm.common.types.service import Canaries
 from pyswarm.common.types.task import MADE_BY_UPDATE
 from pyswarm.manager.consensus.state.taskhistory import KEPT, with_history_event
-from pyswarm.manager.resources.fileversions.following import followed, with_versions
+from pyswarm.manager.resources.fileversions.following import Versions, followed, with_versions
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of, is_clean
 from pyswarm.manager.tasks.orchestrator.meaning import means_same
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted, started
@@ -159,24 +170,48 @@ def _earlier_canaries(service: Service, wanted: Sequence[Task]) -> Canaries | No
     )
 
 
-def with_kept_canaries(service: Service, changed: Service, *, is_restart: bool = False) -> Service:
+def with_kept_canaries(
+    service: Service, changed: Service, *, is_restart: bool = False, stable_versions: Versions | None = None
+) -> Service:
     """Returns ``changed``, which is ``service`` after a change, with the canaries and the stable version that the
-    service had. ``changed`` is returned as it is if the service had no canaries.
+    service had. ``changed`` is returned as it is if the service had no canaries. ``stable_versions`` are new
+    versions of the secrets and configs that only the stable version follows.
     """
     present, spec = service.spec, changed.spec
     if service.canaries is None or service.previous_spec is None:
         return changed
     stable = _stable_spec_after(service.previous_spec, present, spec, is_restart=is_restart)
+    stable = replace(stable, task_template=with_versions(stable.task_template, stable_versions or {}))
     changed = _with_stable(changed, service, stable)
     if not spec.canary_count or _is_same_version(stable, spec):
         return without_canaries(changed)
-    changed = replace(changed, canaries=service.canaries)
+    keeps_version = _is_same_version(present, spec)
+    rotated_from = service.canaries.rotated_from if keeps_version else ()
     if not service.awaits_promotion:
-        return changed
-    is_same = _is_same_version(present, spec) and followed(present.task_template) == followed(spec.task_template)
-    if is_same and spec.canary_count == present.canary_count:
+        return replace(changed, canaries=replace(service.canaries, rotated_from=rotated_from))
+    former = followed(service.previous_spec.task_template)
+    rotated_from = tuple(former.values()) if keeps_version and former != followed(stable.task_template) else ()
+    changed = replace(changed, canaries=replace(service.canaries, rotated_from=rotated_from))
+    is_same = keeps_version and followed(present.task_template) == followed(spec.task_template)
+    if is_same and not rotated_from and spec.canary_count == present.canary_count:
         return replace(changed, spec_version=service.spec_version, update_status=service.update_status)
     return replace(changed, update_status=None)
+
+
+def before_rotation(service: Service, stable: ServiceSpec) -> ServiceSpec:
+    """Returns the service's previous spec ``stable`` without the versions that an unfinished rotation has given
+    to the replicas beside its canaries.
+    """
+    former = {file_of(version): version for version in service.canaries.rotated_from} if service.canaries else {}
+    versions = {key: former[key[1]] for key in followed(stable.task_template) if key[1] in former}
+    return replace(stable, task_template=with_versions(stable.task_template, versions))
+
+
+def with_update_status(service: Service, status: UpdateStatus | None) -> Service:
+    """Returns the service with this status. A rotation has succeeded once the canaries await promotion again."""
+    if service.canaries is not None and (status is None or status.awaits_promotion):
+        service = replace(service, canaries=replace(service.canaries, rotated_from=()))
+    return replace(service, update_status=status)
 
 
 def without_canaries(service: Service) -> Service:

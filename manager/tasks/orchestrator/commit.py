@@ -26,7 +26,7 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, Vie
 from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.consensus.state.retries import ObjectRetries
 from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, with_history_event
-from pyswarm.manager.resources.fileversions.following import followed
+from pyswarm.manager.resources.fileversions.following import followed_by, following_specs
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.tasks.orchestrator.actions import (
@@ -50,7 +50,7 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     TaskAction,
     WaitFor,
 )
-from pyswarm.manager.tasks.orchestrator.canaries import as_stable_task, for_slot
+from pyswarm.manager.tasks.orchestrator.canaries import as_stable_task, for_slot, with_update_status
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
 from pyswarm.manager.tasks.orchestrator.old_settings import with_settings_for_pause
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
@@ -116,7 +116,7 @@ def _split_step(step: Step) -> Sequence[Step]:
     first, service = step.actions[0], step.service
     if isinstance(first, RollBack) and not first.is_noted and service is not None:
         # Each change of a secret or config carries its content, so each gets a step of its own.
-        files = followed(service.spec.task_template)
+        files = followed_by(following_specs(service))
         notes = [Step(service, (NoteVersion(file, first.facts),)) for file in files]
         return [*notes, Step(service, (replace(first, is_noted=True),))]
     middle = len(step.actions) // 2
@@ -216,7 +216,7 @@ def _changed_service(tx: Transaction, service: Service, action: ServiceAction) -
         if _iteration(service) != action.status.job_iteration.index:
             service = replace(service, spec=with_newest(tx.view, service.spec), dependencies_met=None)
         return replace(service, job_status=action.status)
-    return replace(service, update_status=action.status)
+    return with_update_status(service, action.status)
 
 
 def _change_task(tx: Transaction, action: TaskAction) -> None:

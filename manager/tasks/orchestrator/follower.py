@@ -11,13 +11,21 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.consensus.state.references import users_of
-from pyswarm.manager.resources.fileversions.following import followed
+from pyswarm.manager.resources.fileversions.following import (
+    Versions,
+    followed,
+    followed_by,
+    following_specs,
+    with_versions,
+)
 from pyswarm.manager.resources.fileversions.present import newest_of, with_newest
 from pyswarm.manager.tasks.orchestrator.canaries import with_kept_canaries
 from pyswarm.manager.tasks.orchestrator.plan_rollback import updated
@@ -30,10 +38,12 @@ DEPLOYMENT_TIMEOUT_S = 30.0
 class PendingUpdate(NamedTuple):
     """An update that a service is due for: its spec with newer versions of secrets and configs.
 
+    ``stable_versions`` are the newer versions of those that only the replicas beside its canaries follow.
     ``deployed`` maps each stack whose deployment brought such a version to the time when the version was created.
     """
 
     spec: ServiceSpec
+    stable_versions: Versions
     deployed: dict[str, float]
 
 
@@ -46,15 +56,21 @@ def due_for(view: View, service: Service) -> PendingUpdate | None:
     """
     if service.spec.mode.is_job:
         return None
-    spec = with_newest(view, service.spec, follower=service.id)
-    if spec is service.spec:
+    specs = following_specs(service)
+    due = followed_by([with_newest(view, spec, follower=service.id) for spec in specs])
+    newer = dict(due.items() - followed_by(specs).items())
+    if not newer:
         return None
-    present, deployed = followed(service.spec.task_template), {}
-    for (kind, file_id), version in followed(spec.task_template).items():
+    deployed = {}
+    for kind, file_id in newer:
         newest = newest_of(view, kind, file_id)
-        if newest is not None and newest.deployed_with and version != present.get((kind, file_id)):
+        if newest is not None and newest.deployed_with:
             deployed[newest.deployed_with] = newest.created_at.timestamp()
-    return PendingUpdate(spec, deployed)
+    template = service.spec.task_template
+    stable_versions = {key: newer[key] for key in newer.keys() - followed(template).keys()}
+    return PendingUpdate(
+        replace(service.spec, task_template=with_versions(template, newer)), stable_versions, deployed
+    )
 
 
 class VersionFollower(StoreLoop):
@@ -87,7 +103,7 @@ class VersionFollower(StoreLoop):
         elif isinstance(new, Secret | Config) and old is None and new.number > 1:
             if new.deployed_with:
                 self._deployed_s[new.deployed_with] = self.clock.monotonic()
-            self._to_check.update((service.id, None) for service in users_of(self.store.view, new))
+            self._to_check.update((service.id, None) for service in users_of(self.store.view, new, previous=True))
 
     async def tick(self) -> None:
         view = self.store.view
@@ -97,7 +113,7 @@ class VersionFollower(StoreLoop):
             service = view.services.get(service_id)
             found = None
             with self.retries.contain(FailedObject("service", service_id)):
-                if service is not None and followed(service.spec.task_template):
+                if service is not None:
                     found = due_for(view, service)
             if found is None:
                 continue
@@ -139,5 +155,6 @@ def _apply_new_versions(tx: Transaction, service_id: str) -> bool:
     if service is None or found is None:
         return False
     on_trial = is_on_trial(service, tx.view.tasks.by_service(service.id), tx.view.nodes.get, tx.now)
-    tx.update(with_kept_canaries(service, updated(service, found.spec, on_trial=on_trial)))
+    changed = updated(service, found.spec, on_trial=on_trial)
+    tx.update(with_kept_canaries(service, changed, stable_versions=found.stable_versions))
     return True

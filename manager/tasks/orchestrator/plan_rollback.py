@@ -254,7 +254,8 @@ def goes_back_on_failure(service: Service) -> bool:
     """Returns whether a failure of the service's present update would roll the service back."""
     if is_going_back(service) or service.previous_spec is None:
         return False
-    return config_of(service).failure_action == "rollback" or only_brings_versions(service)
+    is_rotation = only_brings_versions(service) or bool(service.canaries and service.canaries.rotated_from)
+    return config_of(service).failure_action == "rollback" or is_rotation
 
 
 def _halt(service: Service, state: str, facts: UpdateFacts) -> act.SetUpdateStatus:

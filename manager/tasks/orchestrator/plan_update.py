@@ -111,13 +111,22 @@ def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bo
 
 
 def _failed(planning: PlanContext, task: Task) -> bool:
-    """Returns whether the update created the task, and the task ended without being told to stop. An end that
-    says nothing against the release does not count.
+    """Returns whether the update created the task or has it as a canary, and the task ended without being told to
+    stop. An end that says nothing against the release does not count.
     """
     if not ended_unasked(task) or ended_as_meant(task) or was_start_cut_short(task):
         return False
     is_restarted = planning.policy.condition != "none" and not act.is_given_up(task)
-    return _made_by_update(planning, task) and not (was_cut_short(task) and is_restarted)
+    is_watched = _made_by_update(planning, task) or _ran_as_canary(planning, task)
+    return is_watched and not (was_cut_short(task) and is_restarted)
+
+
+def _ran_as_canary(planning: PlanContext, task: Task) -> bool:
+    """Returns whether the task has run as a canary, whatever created it: for example a start of the service. Only
+    an end that no plan has handled yet counts, so that a resumed update does not fail for an earlier end.
+    """
+    has_run = task.is_wanted and task.status.running_since is not None
+    return has_run and is_canary(planning.service, task.slot_key) and planning.is_clean(task)
 
 
 def plan_update(

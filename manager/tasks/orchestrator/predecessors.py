@@ -4,11 +4,13 @@ old task may be deleted before the update asks. Pure.
 - The new task *may lack a node* if the old task had no node either, or required the same of a node. Then the new
   version is not the reason why the slot is empty. The task loses that excuse if the update stops a task for it.
 - The new task *may complete* if the old task has completed, or if there was none. Tasks that never ran do not
-  count, and neither do earlier attempts of the same version, or a failed run of what might have completed.
+  count, and neither do earlier attempts of the same version, or a failed run of what might have completed, or
+  the retry of such a run that has just begun.
 - Outside an update, only the replacement of a task whose node has left may lack a node.
 """
 
 from collections.abc import Sequence
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -18,8 +20,8 @@ from pyswarm.manager.consensus.state.taskhistory import may_have_run
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
-#: How soon a task of a service's first version must have failed, so that it is not taken for a server.
-_SHORT_RUN_S = 60.0
+#: How long the restart of a failed task has to run until it is taken for a server that has recovered.
+_RECOVERED_AFTER_S = 60.0
 
 
 def with_facts_of_predecessor(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> Task:
@@ -35,7 +37,7 @@ def with_facts_of_predecessor(view: View, service: Service, task: Task, earlier:
     return replace(
         task,
         may_lack_node=_has_same_chances(task, old) if old else earlier[0].may_lack_node,
-        may_complete=earlier[0].may_complete if ran is None else _was_meant_to_end(ran),
+        may_complete=earlier[0].may_complete if ran is None else _was_meant_to_end(ran, task.status.timestamp),
     )
 
 
@@ -47,14 +49,15 @@ def _has_lost_node(view: View, task: Task) -> bool:
     return node is None or node.status.state is NodeState.DOWN or node.spec.availability is NodeAvailability.DRAIN
 
 
-def _was_meant_to_end(task: Task) -> bool:
-    """Returns whether a task has completed, or has failed where its exit with 0 would have been accepted."""
+def _was_meant_to_end(task: Task, now: datetime) -> bool:
+    """Returns whether a task has completed, or is failing where its exit with 0 would have been accepted."""
     status = task.status
-    if status.state is not TaskState.FAILED:
-        return status.state is TaskState.COMPLETE
-    since, ended = status.running_since, status.ended_at
-    was_short = since is None or ended is None or (ended - since).total_seconds() < _SHORT_RUN_S
-    return task.may_complete or (task.spec_version == 0 and was_short)
+    if status.state is TaskState.COMPLETE:
+        return True
+    has_just_begun = (now - (status.running_since or now)).total_seconds() < _RECOVERED_AFTER_S
+    if status.state is not TaskState.FAILED and not (task.restarts and has_just_begun):
+        return False
+    return task.may_complete or task.spec_version == 0
 
 
 def _has_same_chances(task: Task, old: Sequence[Task]) -> bool:

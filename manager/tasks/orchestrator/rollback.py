@@ -19,6 +19,7 @@ from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
+from pyswarm.manager.tasks.orchestrator.canaries import before_rotation
 from pyswarm.manager.tasks.orchestrator.details import end_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, replaced_spec, rolling_back
 
@@ -31,7 +32,7 @@ def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None
     """
     if service.previous_spec is not None:
         why, _ = _reason(tx.view, service, action.facts)
-        leave(tx, service, service.previous_spec.task_template, why, [action.file])
+        leave(tx, service, before_rotation(service, service.previous_spec).task_template, why, [action.file])
 
 
 def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
@@ -45,6 +46,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = service.previous_spec
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
+    spec = before_rotation(service, spec)
     kept = kept_by_automatic_rollback(service.spec, spec)
     spec = replace(spec, labels=spec.labels | kept)
     gone = first_missing(tx.view, spec)

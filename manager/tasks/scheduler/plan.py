@@ -20,6 +20,8 @@
    fits once that task has ended.
 8. A restart that fits on no node is tried once where its slot has run, if only a route rules that node out.
 9. A task with a memory limit gets a node without the memory cgroup only if no other node can take the task.
+10. A task that an update cannot do without is placed before other waiting tasks, which would otherwise take the
+    room that the update has freed for that task.
 """
 
 import itertools
@@ -33,6 +35,7 @@ from pyswarm.common.nodes.engine_support import lacks_memory_cgroup
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
+from pyswarm.common.types.task import MADE_BY_UPDATE
 from pyswarm.manager.consensus.state.containment import Contain, no_containment, owner_of
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
 from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
@@ -204,6 +207,11 @@ def is_waiting(task: Task) -> bool:
     )
 
 
+def has_precedence(task: Task) -> bool:
+    """Returns whether an update has created the task, and cannot go on while the task has no node."""
+    return task.reason == MADE_BY_UPDATE and not task.may_lack_node
+
+
 def plan_placements(
     waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float, contain: Contain = no_containment
 ) -> Iterator[TaskPlacement | None]:
@@ -214,7 +222,8 @@ def plan_placements(
     between two results, and the caller can give way to the event loop however many tasks cannot be placed.
     """
     kinds: _Kinds = {}
-    for owner, of_owner in itertools.groupby(waiting, owner_of):
+    in_order = sorted(waiting, key=lambda task: not has_precedence(task))
+    for owner, of_owner in itertools.groupby(in_order, owner_of):
         with contain(owner):
             for task in of_owner:
                 if task.node_id and not task.spec.pyswarm.network_service:
@@ -241,7 +250,8 @@ def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot) -> Non
     owner = task.service_id or task.id
     # The swarm's log driver may have changed between two tasks of one spec.
     logs = task.log_driver.name if task.log_driver is not None else ""
-    kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, snapshot.volumes.to_create(task))
+    volumes = snapshot.volumes.to_create(task)
+    kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, volumes, has_precedence(task))
     lists = kinds.setdefault((snapshot.volumes.nodes_for(task) is None, kind), [])
     alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
     if alike is None:

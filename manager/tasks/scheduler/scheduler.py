@@ -33,6 +33,7 @@ from pyswarm.manager.tasks.scheduler.owners import Owners
 from pyswarm.manager.tasks.scheduler.plan import (
     SchedulerSnapshot,
     TaskPlacement,
+    has_precedence,
     is_waiting,
     plan_placements,
     with_error,
@@ -75,6 +76,8 @@ class Scheduler(StoreLoop):
         self._volumes = VolumeIndex()
         self._snapshot = SchedulerSnapshot(ClusterLoad(), volumes=self._volumes)
         self._waiting: dict[str, Task] = {}
+        #: The IDs of the tasks with precedence that the allocator has yet to make pending. A plan waits for them.
+        self._arriving: set[str] = set()
         #: The names of the services whose tasks sidecars waited for in the last plan.
         self._awaited_owners: set[str] = set()
         #: The times of the first and the last change that no plan has considered yet. The first is None if there
@@ -97,7 +100,7 @@ class Scheduler(StoreLoop):
             self._volumes,
             networks=view.networks.values(),
         )
-        self._waiting = {}
+        self._waiting, self._arriving = {}, set()
         for task in tasks:
             cluster.observe_task(None, task)
             self._observe_successor(task, is_gone=False)
@@ -142,6 +145,10 @@ class Scheduler(StoreLoop):
         if task is None:
             return
         self._observe_successor(task, is_gone=new is None)
+        if new is not None and new.status.state is TaskState.NEW and new.is_wanted and has_precedence(new):
+            self._arriving.add(task.id)
+        else:
+            self._arriving.discard(task.id)
         if task.service_name in self._awaited_owners:
             self._plan_waiting()
         if new is not None and is_waiting(new):
@@ -180,7 +187,9 @@ class Scheduler(StoreLoop):
     async def tick(self) -> None:
         if self._first_s is None:
             return
-        due_s = min(self._last_s + DEBOUNCE_S, self._first_s + MAX_DEBOUNCE_S)
+        due_s = self._first_s + MAX_DEBOUNCE_S
+        if not self._arriving:
+            due_s = min(due_s, self._last_s + DEBOUNCE_S)
         left_s = due_s - self.clock.monotonic()
         if left_s > 0:
             self.wake_in(left_s)

@@ -149,6 +149,16 @@ async def test_what_an_admin_shares_works_and_errors_name_nothing_of_the_other_s
         "user ann may not update this secret: a service of another stack uses it; ask an admin",
     )
 
+    # Beside canaries without the secret, the other replicas would still get its new content.
+    found = (await world.admin("GET", "/services/edge_proxy")).json
+    release = service("edge_proxy", "edge", "shop_net", "edge_web", Image="other")
+    release["Labels"] = labels("edge") | {"pyswarm.update.canary": "1"}
+    updated = await world.admin(
+        "POST", f"/services/edge_proxy/update?version={found['Version']['Index']}", release
+    )
+    assert updated.status == 200
+    assert (await world.operator("POST", path, file_spec("shop_key", "shop", "2"))).status == 403
+
 
 async def test_templates_beyond_the_limit_are_refused_before_any_is_filled_in(world: StackWorld) -> None:
     mounts = [{"Type": "volume", "Source": "blog_" + "{{.Task.Slot}}" * 16, "Target": f"/{n}"} for n in range(500)]

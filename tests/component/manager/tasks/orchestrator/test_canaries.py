@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.secret_owner import secret_owner
+from support.secret_owner import Owner, secret_owner
 from support.swarm import Swarm
 from support.update_walks import UpdateWalk
 from support.user import User
@@ -16,8 +16,9 @@ from pyswarm.common.types.service import CANARY_LABEL, Placement, ServiceExtras,
 QUICK = UpdateConfig(monitor_ns=SECOND_NS)
 
 
+# In walk 332, two updates follow each other on full hosts.
 # In the last three walks, a host is lost while a canary or the next candidate runs on it.
-@pytest.mark.parametrize("seed", [*range(20), 102, 111, 164])
+@pytest.mark.parametrize("seed", [*range(20), 332, 102, 111, 164])
 async def test_no_more_replicas_than_the_canaries_run_an_unpromoted_version(seed: int) -> None:
     walk = UpdateWalk(seed)
     count = walk.random.randint(1, 2)
@@ -121,6 +122,28 @@ async def test_a_canary_that_fails_during_the_wait_fails_the_update(user: User, 
         await user.promote("web")
 
 
+@pytest.mark.parametrize("event", ["stop and start", "same spec", "placement"])
+async def test_a_canary_is_watched_whatever_has_created_its_task(user: User, event: str) -> None:
+    await user.update("web", image="v2", replicas=3, update_config=QUICK, labels={CANARY_LABEL: "1"})
+    await user.swarm.clock.advance(0.5)
+    if event == "stop and start":
+        await stop_and_start(user)
+    else:
+        await update(user, "v2", placement=Placement(constraints=("node.id!=x",) if event == "placement" else ()))
+    await user.swarm.agents.fail(user.wanted("web")[0].id)
+    await user.swarm.clock.advance(20)
+    assert user.status("web")[0] == "paused"
+    await update(user, "v2")
+    assert user.service("web").awaits_promotion
+
+
+async def stop_and_start(user: User) -> None:
+    await user.swarm.store.update(lambda tx: tx.update(replace(user.service("web"), stopped=ServiceStop())))
+    await user.swarm.clock.advance(20)
+    await user.swarm.store.update(lambda tx: tx.update(replace(user.service("web"), stopped=None)))
+    await user.swarm.clock.advance(20)
+
+
 async def test_canaries_after_a_failed_update_leave_the_other_replicas_alone(user: User) -> None:
     await update(user, "crash", 0)
     await update(user, "v3")
@@ -135,10 +158,7 @@ async def test_a_restart_reaches_all_replicas_and_a_stop_keeps_the_canaries(user
     await user.actions.restart("web", user.service("web").version.index)
     await user.swarm.clock.advance(20)
     assert before.isdisjoint(task.id for task in user.wanted("web"))
-    await user.swarm.store.update(lambda tx: tx.update(replace(user.service("web"), stopped=ServiceStop())))
-    await user.swarm.clock.advance(20)
-    await user.swarm.store.update(lambda tx: tx.update(replace(user.service("web"), stopped=None)))
-    await user.swarm.clock.advance(20)
+    await stop_and_start(user)
     assert (images(user), user.service("web").awaits_promotion) == (["v2", "v1", "v1"], True)
 
 
@@ -162,6 +182,47 @@ async def test_a_rotated_secret_reaches_all_replicas_one_by_one_and_never_waits(
     await swarm.clock.advance(20)
     assert (owner.versions("web"), images(owner)) == ([3, 3, 3], ["v2", "busybox", "busybox"])
     assert owner.service("web").awaits_promotion
+
+
+async def waiting_with_secret(swarm: Swarm, *, is_shared: bool) -> Owner:
+    """Returns the owner of a waiting service whose stable version has a secret. If the secret ``is_shared``, the
+    canary has it too.
+    """
+    owner = await secret_owner(swarm)
+    await owner.start("web", 3, labels={CANARY_LABEL: "1"})
+    await swarm.clock.advance(1)
+    spec = owner.service("web").spec
+    container = spec.task_template.container_spec
+    container = replace(container, image="v2", secrets=container.secrets if is_shared else ())
+    await owner.send(replace(spec, task_template=replace(spec.task_template, container_spec=container)))
+    await swarm.clock.advance(20)
+    return owner
+
+
+async def test_a_rotated_secret_that_only_the_stable_version_uses_never_waits(swarm: Swarm) -> None:
+    owner = await waiting_with_secret(swarm, is_shared=False)
+    canary = owner.wanted("web")[0]
+    version = await owner.change(b"two")
+    await swarm.clock.advance(20)
+    first, *others = owner.wanted("web")
+    assert [task.spec.container_spec.secrets[0].secret_id for task in others] == [version] * 2
+    assert (first, owner.service("web").awaits_promotion) == (canary, True)
+    await swarm.agents.fail(canary.id)
+    await swarm.clock.advance(20)
+    assert owner.status("web")[0] == "paused"
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+async def test_a_rotation_that_fails_during_the_wait_is_rolled_back(swarm: Swarm, is_shared: bool) -> None:
+    owner = await waiting_with_secret(swarm, is_shared=is_shared)
+    swarm.agents.bad_files.add(f"{owner.secret_id}.2")
+    await owner.change(b"two")
+    await swarm.clock.advance(60)
+    assert (owner.versions("web"), images(owner)) == ([1, 1, 1], ["busybox"] * 3)
+    assert owner.states("web") == ["running"] * 3
+    state, message = owner.status("web")
+    assert state == "rollback_completed"
+    assert "with tok@2" in message
 
 
 async def test_a_global_service_keeps_its_other_nodes_whatever_the_new_constraints_say(swarm: Swarm) -> None:

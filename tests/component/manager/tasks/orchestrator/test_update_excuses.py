@@ -9,8 +9,10 @@ from support.update_walks import UpdateWalk
 from support.user import User
 
 from pyswarm.common.causes import TaskCause
-from pyswarm.common.types import EndpointSpec, PortConfig, RestartPolicy, TaskState
-from pyswarm.common.types.service import Placement
+from pyswarm.common.types import EndpointSpec, PortConfig, Resources, RestartPolicy, TaskState
+from pyswarm.common.types.service import Placement, ResourceRequirements
+from pyswarm.manager.resources.allocator import Allocator
+from pyswarm.manager.tasks.scheduler.scheduler import DEBOUNCE_S
 
 
 @pytest.mark.parametrize("seed", range(16))
@@ -40,6 +42,39 @@ async def started(image: str, **spec: Any) -> User:
     await user.create("web", image=image, **spec)
     await swarm.clock.advance(1)
     return user
+
+
+@pytest.mark.parametrize("limit", ["per node", "memory", "memory of another service"])
+async def test_no_waiting_replica_takes_the_room_of_a_starting_task_that_is_replaced(
+    limit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tick = Allocator.tick
+
+    async def slow_tick(allocator: Allocator) -> None:
+        await allocator.clock.sleep(4 * DEBOUNCE_S)
+        await tick(allocator)
+
+    # The room is free before the new task is pending.
+    monkeypatch.setattr(Allocator, "tick", slow_tick)
+    swarm, memory = Swarm(), Resources(memory_bytes=1 << 30)
+    await swarm.start(2, memory)
+    user = User(swarm)
+    spec: dict[str, Any] = {"replicas": 2 if limit == "memory of another service" else 3}
+    if limit == "per node":
+        spec["placement"] = Placement(max_replicas=1)
+    else:
+        spec["resources"] = ResourceRequirements(reservations=memory)
+    await user.create("web", image="v1", **spec)
+    await swarm.clock.advance(1)
+    await user.create("other", **spec)
+    swarm.agents.start_s = 3
+    await user.update("web", image="v2", **spec)
+    await swarm.clock.advance(2)
+    await user.update("web", image="v3", **spec)
+    await swarm.clock.advance(30)
+    assert user.states("web")[:2] == ["running"] * 2
+    assert user.status("web")[0] == "completed"
+    await swarm.stop()
 
 
 async def test_a_version_that_fits_nowhere_stops_no_task() -> None:
@@ -112,5 +147,23 @@ async def test_the_corrected_release_of_a_failed_migration_completes(
         await user.swarm.clock.advance(90)
         await user.update("web", image=image, restart_policy=policy)
     await user.swarm.clock.advance(90)
+    assert user.status("web")[0] == state
+    await user.swarm.stop()
+
+
+@pytest.mark.parametrize(
+    ("condition", "after_s", "state"),
+    [("none", 400, "completed"), ("on-failure", 320, "completed"), ("on-failure", 400, "paused")],
+)
+async def test_the_correction_of_a_first_version_that_failed_late_completes_unless_that_has_recovered(
+    condition: str, after_s: float, state: str
+) -> None:
+    policy = RestartPolicy(condition=condition)
+    user = await started("v1", restart_policy=policy)
+    await user.swarm.clock.advance(300)
+    await user.swarm.agents.fail(user.wanted("web")[0].id)
+    await user.swarm.clock.advance(after_s - 300)
+    await user.update("web", image="once", restart_policy=policy)
+    await user.swarm.clock.advance(20)
     assert user.status("web")[0] == state
     await user.swarm.stop()
