@@ -39,6 +39,6 @@ async def test_a_followed_log_keeps_only_the_latest_failures() -> None:
     feed = NodeFeed(node_id, pb.LogOptions(follow=True), changed=lambda: None, notify=lambda _: None)
     stream, tasks = feed.open(), [a_task(node_id) for _ in range(MAX_FAILURES + 5)]
     for task in tasks:
-        feed.order(OrderedTask(task, whole=True))
+        feed.order(OrderedTask(task.id, task.service_id, task.container_name, tty=False, whole=True))
         await feed.put(stream, pb.PublishLogsMessage(ends=[pb.LogEnd(task_id=task.id, failure="unreadable")]))
     assert list(feed.failures) == [task.id for task in tasks[5:]]
