@@ -14,6 +14,7 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgu
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.meaning import only_takes_over
 from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.services.published_ports import kept_by_rollback
 from pyswarm.common.text import excerpt
@@ -78,7 +79,6 @@ from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.manager.tasks.orchestrator.canaries import with_first_canaries, with_kept_canaries, without_canaries
 from pyswarm.manager.tasks.orchestrator.features.stopped import started
-from pyswarm.manager.tasks.orchestrator.meaning import only_takes_over
 from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial

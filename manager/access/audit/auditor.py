@@ -45,7 +45,8 @@ class Auditor:
     ) -> T:
         """Authorises a request for the gRPC method ``method``, awaits ``act``, which carries the request out, and
         records the result in the audit trail. Returns or raises what ``act`` does. Errors that can be retried,
-        that leave the outcome unknown, or that are no PyswarmError are not recorded.
+        that leave the outcome unknown, or that are no PyswarmError are not recorded. Neither is an update with an
+        equal spec.
 
         ``entered`` is the node ID of the manager that forwarded the request, or empty if it was not forwarded. A
         user needs ``role``, and also ``permission`` if that is given; an admin needs neither. Raises
@@ -66,7 +67,7 @@ class Auditor:
             if not (exc.retryable or isinstance(exc, OutcomeUnknown)):
                 self._trail.add(audited.ended(self._now_ns(), exc.code))
             raise
-        if not audited.noted:
+        if not (audited.noted or audited.is_plain_update):
             self._trail.add(audited.ended(self._now_ns(), "ok"))
         return reply
 

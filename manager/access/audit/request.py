@@ -9,8 +9,9 @@ from pyswarm.common.compatibility.formats import spec_part
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent
+from pyswarm.manager.access.audit.changes import changes_of, in_words, main_change
 from pyswarm.manager.access.users import check_change, require_caller
-from pyswarm.manager.consensus.state import Stored, Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.entry import KINDS
 from pyswarm.manager.consensus.state.naming import name_of
 
@@ -28,6 +29,9 @@ _KINDS = {
     "recoverykey": "recovery-key",
     "knownrecoverykey": "recovery-key",
 }
+#: The kinds of object whose records can change although an update has an equal spec. ``changes_of`` describes each
+#: effect of such an update.
+_DESCRIBED_KINDS = ("service", "secret", "config")
 MAX_NAME_CHARS = 128
 
 
@@ -65,12 +69,23 @@ class AuditedRequest:
         if caller is not None and self._kind in KINDS:
             check_change(caller, tx, self._kind)
 
-    def note(self, tx: Transaction) -> bytes:
-        """Returns the encoded audit event that is stored in the same log entry as the transaction."""
-        changed = _main_object(tx, self._kind)
+    @property
+    def is_plain_update(self) -> bool:
+        """Whether the request has no effect but to store an object's spec, so that an equal spec is no change."""
+        return self._action == "update" and self._kind in (*_DESCRIBED_KINDS, "node", "cluster")
+
+    def note(self, tx: Transaction) -> bytes | None:
+        """Returns the encoded audit event that is stored in the same log entry as the transaction. Returns None
+        for an update with an equal spec.
+        """
+        old, new = main_change(tx, self._kind)
+        changes = in_words(changes_of(old, new))
+        if self.is_plain_update and self._kind in _DESCRIBED_KINDS and not changes:
+            return None
+        changed = new or old
         name, object_id = (name_of(changed), changed.id) if changed is not None else (self._name_in_request(), "")
         time_ns = round(tx.now.timestamp() * 10**9)
-        return msgspec.msgpack.encode(self._event(time_ns, name, object_id, "ok"))
+        return msgspec.msgpack.encode(self._event(time_ns, name, object_id, "ok", changes))
 
     def ended(self, time_ns: int, result: str) -> ClusterEvent:
         """Returns the audit event for a request that failed or stored nothing. ``result`` is ``ok`` or the code of
@@ -78,13 +93,13 @@ class AuditedRequest:
         """
         return self._event(time_ns, self._name_in_request(), "", result)
 
-    def _event(self, time_ns: int, name: str, object_id: str, result: str) -> ClusterEvent:
+    def _event(self, time_ns: int, name: str, object_id: str, result: str, changes: str = "") -> ClusterEvent:
         event = ClusterEvent(
             type=_KINDS.get(self._kind, self._kind),
             action=self._action,
             id=object_id,
             time_ns=time_ns,
-            attributes={"name": one_line(name, MAX_NAME_CHARS)},
+            attributes={"name": one_line(name, MAX_NAME_CHARS), "changes": changes},
         )
         return attributed(event, self._origin, self._manager, result)
 
@@ -115,15 +130,3 @@ def _verb_and_kind(method: str) -> tuple[str, str]:
     """
     found = _METHOD.fullmatch(method)
     return (found[1].lower(), found[2].lower()) if found else (method.lower(), "")
-
-
-def _main_object(tx: Transaction, kind: str) -> Stored | None:
-    """Returns the first object of ``kind`` that the transaction creates, changes or deletes, or None.
-
-    The audit entry names that object. The transaction may also change other kinds: a service may get a network, or
-    release volumes.
-    """
-    if kind not in KINDS:
-        return None
-    old, new = next(tx.changed(kind), (None, None))
-    return new if new is not None else old

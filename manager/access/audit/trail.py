@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -124,13 +125,21 @@ def _parse_time_ns(given: Sequence[str]) -> int:
 
 
 def _passes(event: ClusterEvent, wanted: Mapping[str, Sequence[str]]) -> bool:
-    """Returns whether the event has one of the wanted values of each filter. The filter ``who`` also matches a
-    single word of that attribute, such as the user's name.
-    """
+    """Returns whether the event has one of the wanted values of each filter."""
     fields = {**event.attributes, "type": event.type, "event": event.action, "id": event.id}
     for name, values in wanted.items():
         given = fields.get(name, "")
-        words = given.replace("(", " ").replace(")", " ").split() if name == "who" else ()
-        if not any(value == given or value in words for value in values):
+        if {given, *_other_matches(event, name, given)}.isdisjoint(values):
             return False
     return True
+
+
+def _other_matches(event: ClusterEvent, field: str, value: str) -> list[str]:
+    """Returns what else matches a field's value: each word of ``who``, such as the user's name, and for a version
+    of a secret or config the name or ID that all its versions share.
+    """
+    if field == "who":
+        return value.replace("(", " ").replace(")", " ").split()
+    if event.type in ("secret", "config") and field in ("name", "id"):
+        return [split_name(value)[0] if field == "name" else file_of(value)]
+    return []

@@ -20,8 +20,8 @@ class Requester(Protocol):
         """Raises PermissionDenied if the transaction changes something that this requester may not change."""
         ...
 
-    def note(self, tx: Transaction) -> bytes:
-        """Returns the audit entry for the transaction, as one MessagePack value."""
+    def note(self, tx: Transaction) -> bytes | None:
+        """Returns the audit entry for the transaction as one MessagePack value, or None if it needs no entry."""
         ...
 
 

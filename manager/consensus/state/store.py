@@ -116,15 +116,15 @@ class Store:
             record = tx.record(self._make_request_id())
             if record is None:
                 return result
-            if requester is not None:
-                record = msgspec.structs.replace(record, notes=(msgspec.Raw(requester.note(tx)),))
+            if requester is not None and (note := requester.note(tx)) is not None:
+                record = msgspec.structs.replace(record, notes=(msgspec.Raw(note),))
             encoded = encode_record(record)
             tx.require_fitting(len(encoded))
             newest = tx.format
             async with self._admitted(newest):
                 outcome = await self._proposals.submit(encoded, newest)
             if outcome.status == "ok":
-                if requester is not None:
+                if requester is not None and record.notes:
                     requester.noted = True
                 return result
             if outcome.status == "error":

@@ -9,14 +9,12 @@ These differences are no deployment, and are left out:
 - New content of the secrets that the user has declared, which a rollback does not undo.
 """
 
-from collections.abc import Iterator
-
-import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.docker.labels import IMAGE_LABEL, PORT_HOST_LABEL
+from pyswarm.common.docker.labels import PORT_HOST_LABEL
+from pyswarm.common.services.spec_changes import REPLICAS, RESTART, spec_changes
 from pyswarm.common.text import abridged
-from pyswarm.common.types import EndpointSpec, ServiceSpec, UpdateConfig
+from pyswarm.common.types import ServiceSpec
 from pyswarm.manager.resources.fileversions.deployed import has_same_content
 from pyswarm.manager.tasks.deployments.snapshot import (
     DeploymentSnapshot,
@@ -24,13 +22,7 @@ from pyswarm.manager.tasks.deployments.snapshot import (
     domain_secrets,
     name_of,
 )
-from pyswarm.manager.tasks.orchestrator.meaning import normalized
 
-_IGNORED_LABELS = (IMAGE_LABEL, PORT_HOST_LABEL)
-#: The fields that are compared in another way, or not at all.
-_IGNORED_FIELDS = frozenset(
-    {"TaskTemplate", "ContainerSpec", "Pyswarm", "Image", "ImageKey", "BuildArchitecture", "PlacedWith"}
-)
 _MAX_KEYS = 3
 
 
@@ -60,23 +52,15 @@ def changed_keys(old: ServiceSpec, new: ServiceSpec) -> list[str]:
     """Returns the names of the settings in which two recorded specs of a service differ, such as ``env``."""
     if old == new:
         return []
-    builds = {old.pyswarm.image_key, new.pyswarm.image_key} - {""}
-    image = ["image"] if old.image != new.image or len(builds) > 1 else []
-    pairs = zip(_settings(old), _settings(new), strict=True)
-    return image + sorted({name.lower() for (name, first), (_, second) in pairs if first != second})
+    changes = spec_changes(_without_notes(old), _without_notes(new))
+    return [change.key for change in changes if change.key not in (REPLICAS, RESTART)]
 
 
-def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
-    """Yields the name and the value of each setting of a service but its image, with the defaults filled in."""
-    template, endpoint = normalized(spec.task_template), spec.endpoint_spec or EndpointSpec()
-    # Clients copy the platforms from the image.
-    template = replace(template, placement=replace(template.placement, platforms=()))
-    container = replace(template.container_spec, env=tuple(sorted(template.container_spec.env)))
-    yield "Labels", {key: value for key, value in spec.labels.items() if key not in _IGNORED_LABELS}
-    yield "Mode", (spec.mode.kind, endpoint.mode or "vip")
-    yield "Ports", endpoint.ports
-    yield "UpdateConfig", spec.update_config or UpdateConfig()
-    yield "RollbackConfig", spec.rollback_config or UpdateConfig()
-    for part in (template, container, template.pyswarm, spec.pyswarm):
-        fields = zip(part.__struct_encode_fields__, msgspec.structs.astuple(part), strict=True)
-        yield from ((name, value) for name, value in fields if name not in _IGNORED_FIELDS)
+def _without_notes(spec: ServiceSpec) -> ServiceSpec:
+    """Returns the spec without the host of the ports, and without the platforms that clients copy from images."""
+    template = spec.task_template
+    return replace(
+        spec,
+        labels={key: value for key, value in spec.labels.items() if key != PORT_HOST_LABEL},
+        task_template=replace(template, placement=replace(template.placement, platforms=())),
+    )

@@ -14,6 +14,7 @@ healthy. Pure.
 import math
 from datetime import datetime
 
+from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.readiness import (
     Readiness,
     ServiceSlots,
@@ -27,7 +28,6 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.snapshot import as_recorded
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.features.dependencies import is_met
-from pyswarm.manager.tasks.orchestrator.meaning import means_same
 from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, PAUSED, UPDATING, is_active, is_halted
 
 

@@ -23,6 +23,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
 from pyswarm.common.types import (
     EndpointSpec,
@@ -39,7 +40,6 @@ from pyswarm.common.types.task import MADE_BY_UPDATE
 from pyswarm.manager.consensus.state.taskhistory import KEPT, with_history_event
 from pyswarm.manager.resources.fileversions.following import Versions, followed, with_versions
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of, is_clean
-from pyswarm.manager.tasks.orchestrator.meaning import means_same
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted, started
 
 

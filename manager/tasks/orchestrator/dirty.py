@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
+from pyswarm.common.services.meaning import means_same
 from pyswarm.common.types import Node, Service, Task
-from pyswarm.manager.tasks.orchestrator.meaning import means_same
 from pyswarm.manager.tasks.scheduler import constraints
 
 

@@ -17,11 +17,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from pyswarm.common.causes import UpdateCause, UpdateFacts
+from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.update_messages import message_of
 from pyswarm.common.types import SECOND_NS, Service, ServiceSpec, UpdateConfig, UpdateStatus
 from pyswarm.manager.resources.fileversions.following import followed, only_brings_versions, with_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
-from pyswarm.manager.tasks.orchestrator.meaning import means_same
 
 UPDATING: Final = "updating"
 PAUSED: Final = "paused"

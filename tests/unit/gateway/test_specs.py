@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.meaning import means_same
 from pyswarm.common.types import (
     BindOptions,
     ConfigReference,
@@ -51,7 +52,6 @@ from pyswarm.common.types import (
 )
 from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.gateway.docker_json import specs
-from pyswarm.manager.tasks.orchestrator.meaning import means_same
 
 #: What the stock client (28.2) sends for a small service.
 STOCK = {

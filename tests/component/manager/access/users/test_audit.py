@@ -4,10 +4,12 @@ import os
 import pwd
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
-from support.control import service_spec
+from msgspec.structs import replace
+from support.control import service_spec, with_replicas
 from support.gateway_fakes import run, running_gateway
 from support.managers import TestCluster, eventually, running_cluster
 from support.store import local_store
@@ -17,7 +19,16 @@ from pyswarm.common.errors import AlreadyExists, NotFound, OutcomeUnknown, Pyswa
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.origin import ORIGIN, Origin
-from pyswarm.common.types import ClusterEvent, SecretSpec
+from pyswarm.common.types import (
+    ClusterEvent,
+    ContainerSpec,
+    ReplicatedJob,
+    SecretSpec,
+    ServiceMode,
+    ServiceSpec,
+    TaskSpec,
+    UpdateConfig,
+)
 from pyswarm.manager.access.audit import Auditor, AuditTrail
 from pyswarm.manager.access.audit.request import MAX_NAME_CHARS
 from pyswarm.manager.access.audit.trail import MAX_WAITING
@@ -180,3 +191,55 @@ async def test_the_trail_is_shown_by_the_command_and_names_users_of_the_host(tmp
         assert out.splitlines()[0] == "service s1"
         code, _, err = await run("pyswarm", "events", "--audit", "--filter", "moon=full", **env)
         assert (code, err) == (1, "Error response from daemon: invalid filter 'moon'\n")
+
+
+async def changes(client: ControlClient, **filters: str) -> list[tuple[str, str, str]]:
+    """Returns the action, the name and the changes of each note that passes the filters."""
+    events = await client.read_audit({name: [value] for name, value in filters.items()})
+    return [(event.action, event.attributes["name"], event.attributes.get("changes", "")) for event in events]
+
+
+async def test_the_trail_says_what_has_changed_in_a_service_but_no_secret_value(two: TestCluster) -> None:
+    client = two.client()
+
+    async def update(spec: ServiceSpec) -> None:
+        await client.update_service("web", (await client.get_service("web")).version.index, spec)
+
+    def spec_with(replicas: int, **container: Any) -> ServiceSpec:
+        template = TaskSpec(container_spec=ContainerSpec(**container))
+        return with_replicas(ServiceSpec(name="web", task_template=template), replicas)
+
+    await client.create_service(spec_with(1, image="web:1", env=("PASSWORD=hush-1", "OLD=1", "SAME=1")))
+    second = spec_with(
+        1, image="web:2", env=("PASSWORD=hush-2", "NEW=hush", "SAME=1"), args=("hush",), labels={"key": "hush"}
+    )
+    await update(second)
+    await update(second)
+    await update(replace(second, update_config=UpdateConfig()))
+    await update(with_replicas(second, 3))
+    assert await changes(client) == [
+        ("create", "web", "image web:1; replicas 1"),
+        ("update", "web", "image web:1 -> web:2; args; env +NEW, -OLD, PASSWORD; labels +key"),
+        ("update", "web", "replicas 1 -> 3"),
+    ]
+    assert b"hush" not in b"".join(two.store.notes)
+
+
+async def test_an_equal_spec_is_noted_if_it_runs_a_job_again(two: TestCluster) -> None:
+    client, spec = two.client(), replace(service_spec("job"), mode=ServiceMode(replicated_job=ReplicatedJob()))
+    job = await client.create_service(spec)
+    await client.update_service("job", job.version.index, spec)
+    assert await changes(client, event="update") == [("update", "job", "new run")]
+
+
+async def test_a_name_finds_all_versions_of_a_secret_and_equal_content_is_not_noted(two: TestCluster) -> None:
+    client = two.client()
+    secret = await client.create_secret(SecretSpec(name="key", data=b"one"))
+    await client.create_secret(SecretSpec(name="key2", data=b"other"))
+    for data in (b"one", b"two", b"two"):
+        version = (await client.get_secret("key")).version.index
+        await client.update_secret("key", version, SecretSpec(name="key", data=data))
+    await client.remove_secret("key")
+    whole = [("create", "key", ""), ("update", "key@2", "content"), ("remove", "key", "")]
+    assert await changes(client, name="key") == await changes(client, id=secret.id) == whole
+    assert await changes(client, name="key@2") == [whole[1]]

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.services.meaning import means_same
 from pyswarm.common.types import SECOND_NS, ContainerSpec, HealthConfig, Mount, Placement, RestartPolicy, TaskSpec
 from pyswarm.common.types.container import (
     AppArmor,
@@ -13,7 +14,6 @@ from pyswarm.common.types.container import (
     TmpfsOptions,
     VolumeOptions,
 )
-from pyswarm.manager.tasks.orchestrator.meaning import means_same
 
 
 def spec(**container: object) -> TaskSpec:
