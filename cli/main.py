@@ -237,6 +237,7 @@ _USER = {
         "logout": LazyCommand("commands.login", "logout", "Log the swarm out of a registry"),
         "status": LazyCommand("commands.status", "status", "Show what is broken in the swarm, and what to do"),
         "support": LazyCommand("commands.support.command", "support", "Write an archive for a bug report"),
+        "timeline": LazyCommand("commands.timeline", "timeline", "Show what has happened in the swarm"),
         "version": LazyCommand("commands.system", "version", "Show the version information"),
     },
     context_settings=_HELP,

@@ -392,7 +392,7 @@ class Manager:
             node_id=self._identity.node_id,
             disk_trouble=lambda: raft.trouble,
         )
-        self._owner.keep(status.run, "status")
+        self._owner.keep(partial(status.run, parts.timeline.record_problems), "status")
         self._owner.keep(status.losses.run, "host-losses")
         node_id, is_reachable = self._identity.node_id, parts.group.is_reachable
         notifier = Notifier(self._store, raft, self._clock, status, node_id=node_id, is_reachable=is_reachable)

@@ -24,6 +24,7 @@ from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.saved_logs import find_saved
 from pyswarm.manager.control.swarm_backups import make_backup
 from pyswarm.manager.monitoring.events import EventFeed
+from pyswarm.manager.monitoring.timeline.recorder import TimelineRecorder
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.logs import LogBroker
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -89,6 +90,8 @@ class Parts:
         self._collectors = collectors
         self.raft = raft
         self.group = group
+        self.timeline = TimelineRecorder(store, raft, clock)
+        store.narrate = self.timeline.narrate
         withdrawals = Withdrawals(clock)
         self.etcd = EtcdManagement(
             store, identity, raft, clock, collectors, on_synced=withdrawals.synced, is_connected=peers.is_connected

@@ -61,6 +61,9 @@ IMAGE_RECORD_LABEL = "pyswarm.compose.images"
 #: On the services of ``compose run``, with the key of the service that they are made from. The copies of secrets
 #: and configs that such a run makes have this label too.
 ONE_OFF_LABEL = "pyswarm.compose.oneoff"
+#: On a service that the scheduler swarm-cronjob runs, and while that scheduler suspends the service's schedule.
+CRONJOB_ENABLE_LABEL = "swarm.cronjob.enable"
+CRONJOB_SCALEDOWN_LABEL = "swarm.cronjob.scaledown"
 #: On a job: the cron expression of its runs, and the time zone of that.
 SCHEDULE_LABEL = "pyswarm.schedule"
 SCHEDULE_TIMEZONE_LABEL = "pyswarm.schedule.timezone"

@@ -1,5 +1,5 @@
-"""The endpoints for monitoring: the swarm's problems, plans for a lost host, resource usage, metrics, the audit
-trail, and a host's part of a bug report.
+"""The endpoints for monitoring: the swarm's problems and timeline, plans for a lost host, resource usage,
+metrics, the audit trail, and a host's part of a bug report.
 """
 
 import asyncio
@@ -22,6 +22,15 @@ async def swarm_status(request: web.Request) -> web.Response:
     """Returns the swarm's problems with their causes and remedies. It also works without a leader."""
     control = await request.app[BACKEND].control()
     return json_response(await control.fetch(calls.GET_STATUS, pb.Empty()))
+
+
+async def timeline(request: web.Request) -> web.Response:
+    """Returns what has happened after the query's ``since``, in the swarm or to the service, stack or node
+    ``name``.
+    """
+    asked = pb.TimelineRequest(name=request.query.get("name"), since_s=float(moment_of(request, "since") or 0))
+    control = await request.app[BACKEND].control()
+    return json_response(await control.fetch(calls.LIST_TIMELINE, asked))
 
 
 async def host_loss(request: web.Request) -> web.Response:
@@ -87,6 +96,7 @@ async def host_report(request: web.Request) -> web.Response:
 
 ROUTES = (
     Route("GET", "/pyswarm/status", swarm_status, "viewer"),
+    Route("GET", "/pyswarm/timeline", timeline, "viewer"),
     Route("GET", "/pyswarm/host-loss", host_loss, "viewer"),
     Route("GET", "/pyswarm/usage", usage, "viewer"),
     Route("GET", "/pyswarm/usage/history", usage_history, "viewer"),

@@ -61,6 +61,7 @@ from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.stack_compare import StackComparison
 from pyswarm.manager.control.status import StatusControl
 from pyswarm.manager.control.takeover import TakeoverControl
+from pyswarm.manager.control.timeline import TimelineControl
 from pyswarm.manager.control.usage import UsageControl
 from pyswarm.manager.control.users import UserControl
 from pyswarm.manager.control.volumes.backups import VolumeBackups
@@ -180,6 +181,7 @@ class ControlServicer:
             ServiceLifecycle(shared),
             StackComparison(shared, image_copies),
             StatusControl(shared, self._leader, status, why_no_leader),
+            TimelineControl(shared),
             trash,
             UndeleteControl(shared, trash, volumes),
             UnsentData(shared),

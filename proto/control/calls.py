@@ -48,6 +48,7 @@ from pyswarm.common.types.recovery import RecoveryPlan
 from pyswarm.common.types.refusals import RefusalReport
 from pyswarm.common.types.replication import FailoverPlan
 from pyswarm.common.types.status import SwarmStatus
+from pyswarm.common.types.timeline import TimelineLine
 from pyswarm.common.types.undelete import Undeleted
 from pyswarm.common.types.usage import Usage, UsageHistory
 from pyswarm.common.types.zone import ZoneStatus
@@ -195,6 +196,7 @@ UPDATE_CONFIG = ObjectCall("UpdateConfig", pb.UpdateRequest, WRITE, "operator", 
 REMOVE_CONFIG = Call("RemoveConfig", pb.RemoveRequest, pb.Empty, WRITE, "operator", _REMOVE_TIMEOUT_S)
 WHY = ObjectCall("Why", pb.WhyRequest, READ, None, returns=ServiceDiagnosis)
 GET_STATUS = ObjectCall("GetStatus", pb.Empty, READ, None, returns=SwarmStatus, large_reply=True)
+LIST_TIMELINE = ListCall("ListTimeline", pb.TimelineRequest, READ, None, returns=TimelineLine, large_reply=True)
 PLAN_HOST_LOSS = ListCall(
     "PlanHostLoss", pb.HostLossRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=HostLossPlan, large_reply=True
 )

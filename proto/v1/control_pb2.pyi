@@ -108,6 +108,14 @@ class ListDomainsRequest(_message.Message):
     stale: bool
     def __init__(self, stale: _Optional[bool] = ...) -> None: ...
 
+class TimelineRequest(_message.Message):
+    __slots__ = ("name", "since_s")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SINCE_S_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    since_s: float
+    def __init__(self, name: _Optional[str] = ..., since_s: _Optional[float] = ...) -> None: ...
+
 class UsageHistoryRequest(_message.Message):
     __slots__ = ("service", "stack", "node")
     SERVICE_FIELD_NUMBER: _ClassVar[int]

@@ -82,6 +82,7 @@ import of_stray_keys
 import of_supervision
 import of_support
 import of_takeover
+import of_timeline
 import of_transport_options
 import of_trash
 import of_undelete
@@ -130,6 +131,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_users.MUTANTS,
     *of_identity.MUTANTS,
     *of_histories.MUTANTS,
+    *of_timeline.MUTANTS,
     *of_isolated_networks.MUTANTS,
     *of_confined_stacks.MUTANTS,
     *of_revocation.MUTANTS,

@@ -32,6 +32,7 @@ RULES = (
     Rule("log of *", bound=math.inf),  # the journal has them on a real host, and rotates them
     Rule("etcd database, MiB", bound=512),
     Rule("data/etcd, MiB", bound=512 + 4 * 64),
+    Rule("timeline, MiB", bound=4),
     Rule("stored: operations", bound=200 + 20),  # those that have ended, and those that run
     # The shop's five, its last healthy one and one under way, and that of a project which is about to be removed.
     Rule("stored: deployments", bound=5 + 2 + 1),
@@ -44,7 +45,7 @@ RULES = (
     Rule("data/agent, MiB", noise=5),  # SQLite's write-ahead log fills up to 4 MiB
     Rule("volumes/backups, MiB", noise=8),  # the shop's orders
     Rule("volumes/backups files", noise=20),  # restic merges small packs when there are ten
-    Rule("*manager memory, MiB", noise=8),  # events, the audit trail and the latest results still fill
+    Rule("*manager memory, MiB", noise=8),  # events, the audit trail, the timeline and results still fill
     Rule("pyswarmd memory, MiB", noise=8),  # transfers take 10 MiB until the next collection, minutes later
     Rule("dockerd memory, MiB", noise=30),
     Rule("* memory, MiB", noise=4),

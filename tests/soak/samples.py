@@ -171,6 +171,8 @@ def _metrics(cluster: Cluster, host: str) -> Figures:
     yield "metric series", len(re.findall(r"^\w", text, re.M))
     for kind, count in re.findall(r'^pyswarm_store_objects\{.*kind="([\w-]+)".*\} (\S+)', text, re.M):
         yield f"stored: {kind}s", float(count)
+    for size_bytes in re.findall(r"^pyswarm_store_timeline_bytes (\S+)", text, re.M):
+        yield "timeline, MiB", float(size_bytes) / MIB
 
 
 def _stored(cluster: Cluster) -> Figures:

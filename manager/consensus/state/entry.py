@@ -85,12 +85,14 @@ class TransactionRecord(msgspec.Struct, frozen=True, array_like=True):
     A transaction whose ``request_id`` was applied recently is not applied again, and gets the outcome that it had
     then.
 
-    ``notes`` are audit entries (``manager.access.audit``), which are kept if the changes take effect.
+    ``notes`` are audit entries (``manager.access.audit``), and ``timeline`` has entries of the timeline. Both are
+    kept if the changes take effect.
     """
 
     request_id: str
     changes: tuple[ObjectChange, ...]
     notes: tuple[msgspec.Raw, ...] = ()
+    timeline: tuple[msgspec.Raw, ...] = ()
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
@@ -119,13 +121,15 @@ class TransactionOutcome(msgspec.Struct, frozen=True, array_like=True):
 class SnapshotBody(msgspec.Struct, frozen=True, array_like=True):
     """The content of a snapshot: all objects at log index ``index``, by kind.
 
-    ``recent`` has the latest request IDs with their outcomes, and ``notes`` the audit entries, both oldest first.
+    ``recent`` has the latest request IDs with their outcomes, ``notes`` the audit entries, and ``timeline`` the
+    entries of the timeline, all oldest first.
     """
 
     index: int
     objects: dict[str, list[msgspec.Raw]]
     recent: list[tuple[str, TransactionOutcome]]
     notes: list[msgspec.Raw] = []
+    timeline: list[msgspec.Raw] = []
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -152,8 +156,11 @@ def decode_object(kind: str, raw: msgspec.Raw) -> Stored:
 
 
 def encode_record(record: TransactionRecord) -> bytes:
-    """Encodes one transaction for a log entry. Most have no audit entries, and that field is then left out."""
-    return _encoder.encode(record if record.notes else (record.request_id, record.changes))
+    """Encodes one transaction for a log entry. Its last fields are left out while they are empty."""
+    if record.timeline:
+        return _encoder.encode(record)
+    notes = (record.notes,) if record.notes else ()
+    return _encoder.encode((record.request_id, record.changes, *notes))
 
 
 def encode_entry(records: Sequence[bytes], schema: int = 1) -> bytes:
@@ -202,6 +209,7 @@ def snapshot_pieces(
     recent: Sequence[tuple[str, TransactionOutcome]],
     schema: int = 1,
     notes: Sequence[bytes] = (),
+    timeline: Sequence[bytes] = (),
 ) -> Iterator[bytes]:
     """Yields the bytes of a snapshot, an ``Envelope`` with a ``SnapshotBody``, in pieces of a bounded number of
     objects.
@@ -211,7 +219,7 @@ def snapshot_pieces(
     that long, and so block the manager's event loop, whichever thread encodes.
     """
     yield _array_header(2) + _encoder.encode(schema)
-    yield _array_header(4) + _encoder.encode(index) + _map_header(len(tables))
+    yield _array_header(5 if timeline else 4) + _encoder.encode(index) + _map_header(len(tables))
     for kind, table in tables.items():
         yield _encoder.encode(kind) + _array_header(len(table))
         objects = iter(table.values())
@@ -220,9 +228,15 @@ def snapshot_pieces(
     yield _array_header(len(recent))
     for start in range(0, len(recent), SNAPSHOT_SLICE):
         yield b"".join([_encoder.encode(answered) for answered in recent[start : start + SNAPSHOT_SLICE]])
-    yield _array_header(len(notes))
-    for start in range(0, len(notes), SNAPSHOT_SLICE):
-        yield b"".join(notes[start : start + SNAPSHOT_SLICE])
+    yield from _array_pieces(notes)
+    if timeline:
+        yield from _array_pieces(timeline)
+
+
+def _array_pieces(encoded: Sequence[bytes]) -> Iterator[bytes]:
+    yield _array_header(len(encoded))
+    for start in range(0, len(encoded), SNAPSHOT_SLICE):
+        yield b"".join(encoded[start : start + SNAPSHOT_SLICE])
 
 
 def _array_header(length: int) -> bytes:

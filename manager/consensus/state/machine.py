@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import Task, Version
@@ -21,6 +22,7 @@ from pyswarm.manager.consensus.state.event import Event
 from pyswarm.manager.consensus.state.invariants import clash_of, problems_of, removal_clash_of
 from pyswarm.manager.consensus.state.notes import Notes
 from pyswarm.manager.consensus.state.sharing import SharedParts
+from pyswarm.manager.consensus.state.timeline import Timeline
 from pyswarm.manager.consensus.state.view import LiveView
 
 #: How many answered request IDs are remembered, so that a repeated transaction is not applied twice.
@@ -50,8 +52,14 @@ class Machine:
         self.read = 1
         #: The audit entries, as ``manager.access.audit`` has encoded them, oldest first.
         self.notes = Notes()
+        self.timeline = Timeline()
         self._recent: OrderedDict[str, TransactionOutcome] = OrderedDict()
         self._shared = SharedParts()
+
+    @property
+    def format(self) -> int:
+        """The lowest format that can hold the objects and the timeline."""
+        return max(self.view.format, previous_release.NEW_FORMAT if self.timeline.size_bytes else 0)
 
     def apply(self, index: int, command: bytes) -> tuple[bytes, tuple[Event, ...]]:
         """Applies one log entry. Returns the encoded outcome of each transaction, and an event for each change of
@@ -98,6 +106,7 @@ class Machine:
         else:
             events.extend(done)
             self.notes.extend(map(bytes, record.notes))
+            self.timeline.extend(map(bytes, record.timeline))
             outcome = TransactionOutcome("ok", index)
         self._recent[record.request_id] = outcome
         if len(self._recent) > DEDUPE_WINDOW:
@@ -147,10 +156,11 @@ class Machine:
         index = self.view.applied
         # Empty tables are left out, because the previous release cannot read a snapshot that names a new kind.
         tables = {kind: table.copy() for kind, table in self.view.tables.items() if table}
-        recent, schema, notes = list(self._recent.items()), self.view.format, tuple(self.notes)
+        recent, schema, notes = list(self._recent.items()), self.format, tuple(self.notes)
+        timeline = self.timeline.encoded()
 
         def serialise() -> bytes:
-            return b"".join(_yielding(fmt.snapshot_pieces(index, tables, recent, schema, notes)))
+            return b"".join(_yielding(fmt.snapshot_pieces(index, tables, recent, schema, notes, timeline)))
 
         return serialise
 
@@ -177,6 +187,7 @@ class Machine:
         self.view = view
         self._recent = OrderedDict(body.recent)
         self.notes = Notes(map(bytes, body.notes))
+        self.timeline = Timeline(map(bytes, body.timeline))
 
     def validate(self) -> None:
         """Raises AssertionError naming every invariant that does not hold."""

@@ -14,7 +14,7 @@ from pyswarm.manager.consensus.state.store import Store
 
 class StoreMetrics(ContainedCollector):
     """A Prometheus collector for the number of objects of some kinds, such as nodes and services, the number of
-    tasks by state, and the applied log index.
+    tasks by state, the applied log index, and the timeline's size.
 
     Prometheus may ask on another thread, so the tasks are copied before they are counted.
     """
@@ -38,6 +38,8 @@ class StoreMetrics(ContainedCollector):
             objects.add_metric([table.kind], len(table))
         yield objects
         yield GaugeMetricFamily("pyswarm_store_index", "Index of the last log entry applied", value=view.index)
+        size_bytes = self._store.timeline.size_bytes
+        yield GaugeMetricFamily("pyswarm_store_timeline_bytes", "Size of the timeline's entries", value=size_bytes)
         states: Counter[str] = Counter(task.status.state.value for task in tuple(view.tasks.values()))
         tasks = GaugeMetricFamily("pyswarm_tasks", "Tasks by observed state", labels=[PublicLabel("state")])
         for state in TaskState:

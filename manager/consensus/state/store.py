@@ -23,6 +23,7 @@ from pyswarm.manager.consensus.state.entry import TransactionRecord, encode_reco
 from pyswarm.manager.consensus.state.machine import Machine
 from pyswarm.manager.consensus.state.proposals import ProposalQueue, Propose
 from pyswarm.manager.consensus.state.requester import REQUESTER
+from pyswarm.manager.consensus.state.timeline import Timeline
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge, Transaction
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.consensus.state.watch import MAX_PENDING_EVENTS, ResyncRequired, Watch
@@ -56,6 +57,8 @@ class Store:
         self._watches: dict[Watch, None] = {}
         self._admit: Admit = lambda _format: nullcontext()
         self._common_format: Callable[[], int] = lambda: NEWEST_FORMAT
+        #: Adds the timeline's entries to each transaction that is about to be committed.
+        self.narrate: Callable[[Transaction], None] = lambda _tx: None
         #: The subject and reason of each change that was skipped as too large, so that it is logged only once.
         self._logged_as_skipped: set[tuple[str, str]] = set()
 
@@ -78,7 +81,7 @@ class Store:
         """The lowest format that can hold the current state. A manager's release of pyswarm must be able to read
         that format.
         """
-        return self._machine.view.format
+        return self._machine.format
 
     @property
     def log_format(self) -> int:
@@ -113,6 +116,7 @@ class Store:
             result = build(tx)
             if requester is not None:
                 requester.admit(tx)
+            self.narrate(tx)
             record = tx.record(self._make_request_id())
             if record is None:
                 return result
@@ -137,6 +141,11 @@ class Store:
     def notes(self) -> Sequence[bytes]:
         """The encoded entries of the audit trail, oldest first."""
         return tuple(self._machine.notes)
+
+    @property
+    def timeline(self) -> Timeline:
+        """The current timeline, for reading. Transactions add to it."""
+        return self._machine.timeline
 
     async def note(self, notes: Sequence[bytes]) -> None:
         """Stores encoded audit entries for requests that changed nothing in the store.

@@ -11,6 +11,7 @@ from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, UpdateOutOfSequence
 from pyswarm.common.types import Node, Service, Task, Version
+from pyswarm.common.types.timeline import TimelineEntry
 from pyswarm.manager.consensus.state.entry import ObjectChange, Stored, TransactionRecord, encode_object, kind_of
 from pyswarm.manager.consensus.state.naming import has_unique_name, name_of, taken_message
 from pyswarm.manager.consensus.state.view import StagedView, View
@@ -45,6 +46,8 @@ class Transaction:
         self.can_store = can_store
         self._now = now
         self._view = StagedView(live)
+        #: The entries of the timeline that are stored with the changes, by ID.
+        self.timeline_entries: dict[str, TimelineEntry] = {}
 
     @property
     def view(self) -> View:
@@ -83,6 +86,8 @@ class Transaction:
         """The lowest format that can hold the objects that this transaction stores. A manager's release of pyswarm
         must be able to read that format to apply the transaction.
         """
+        if self.timeline_entries:
+            return previous_release.NEW_FORMAT
         staged = (obj for table in self._view.tables.values() for obj in table.staged.values())
         return max((format_of(obj) for obj in staged if obj is not None), default=previous_release.FORMAT)
 
@@ -143,6 +148,13 @@ class Transaction:
         else:
             table.stage(obj.id, None)
 
+    def add_to_timeline(self, entry: TimelineEntry) -> None:
+        """Adds an entry to the timeline, or replaces the entry with its ID. Does nothing while a manager runs the
+        previous release.
+        """
+        if self.can_store(previous_release.NEW_FORMAT):
+            self.timeline_entries[entry.id] = entry
+
     def record(self, request_id: str) -> TransactionRecord | None:
         """Returns the transaction's changes in the form in which the Raft log stores them, or None if it changes
         nothing. Raises ChangeTooLarge if they exceed the size limit.
@@ -169,7 +181,8 @@ class Transaction:
                 else:
                     puts.append(ObjectChange("update", kind, object_id, replaced, data))
         changes = tuple(sorted((*deletes, *puts), key=_deletes_node))
-        return TransactionRecord(request_id, changes) if changes else None
+        timeline = tuple(msgspec.Raw(msgspec.msgpack.encode(entry)) for entry in self.timeline_entries.values())
+        return TransactionRecord(request_id, changes, timeline=timeline) if changes or timeline else None
 
     def require_fitting(self, size_bytes: int) -> None:
         """Raises ChangeTooLarge if ``size_bytes`` exceeds the size limit for one transaction in the Raft log."""

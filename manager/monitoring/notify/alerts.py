@@ -93,7 +93,7 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
     of the swarm. Timers start for problems that have appeared or disappeared, and continue for the unchanged
     problems. ``stored`` is the swarm's notification state, which says which problems were announced.
     """
-    problems = _problems_by_alert_id(status)
+    problems = problems_by_alert_id(status)
     unready = {node.id for node in view.nodes.values() if node.status.state is not NodeState.READY}
     lost = {node_id for node_id in unready if f"node/{node_id}" in problems}
     held_back = _held_back(timers, stored.silenced_reboots(status.time), problems, view)
@@ -140,7 +140,7 @@ def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vie
     ``timers`` say since when each problem has been present or absent, and must be what ``observe`` has returned
     for this ``status``. A second call with the result changes nothing.
     """
-    now, problems = status.time, _problems_by_alert_id(status)
+    now, problems = status.time, problems_by_alert_id(status)
     alerts = {alert.id: alert for alert in stored.alerts if now - (alert.resolved_at or now) < FLAP_WINDOW}
     due = []
     ages_s = dict(_unannounced(timers, alerts, now_s))
@@ -211,7 +211,7 @@ def _resolve_after_s(alert: Alert, view: View) -> float:
     return RESOLVE_AFTER_S
 
 
-def _problems_by_alert_id(status: SwarmStatus) -> dict[str, Problem]:
+def problems_by_alert_id(status: SwarmStatus) -> dict[str, Problem]:
     """Returns the status's problems by the ID under which each is announced (its alert ID). That is the problem's
     own ID, except that the early signs of a lost host share the ID of the problem that the node is down. Of
     problems that share an ID, the worst is kept.
@@ -246,7 +246,7 @@ def _held_back(timers: Timers, rebooted_ids: Set[str], problems: Mapping[str, Pr
     held_back = set()
     for key, problem in problems.items():
         # A problem can outlast its cause: a domain's failed requests still count after its service is back.
-        if key in timers.held_back or effects.explain(problem, _nodes_of(problem, view)):
+        if key in timers.held_back or effects.explain(problem, nodes_of(problem, view)):
             held_back.add(key)
     return held_back
 
@@ -258,10 +258,10 @@ def _follows_from_lost_node(lost: Set[str], problem: Problem, view: View) -> boo
     if not lost or problem.severity is Severity.ERROR or problem.kind == "node":
         return False
     is_about_copies = problem.kind == "backup" and problem.id.endswith("/copy")
-    return is_about_copies or not lost.isdisjoint(_nodes_of(problem, view))
+    return is_about_copies or not lost.isdisjoint(nodes_of(problem, view))
 
 
-def _nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
+def nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
     """Returns the IDs of the nodes that a problem of the status is about. Problems of the swarm, a service or a
     domain have none.
     """
@@ -281,7 +281,7 @@ def _alert(key: str, problem: Problem, earlier: Alert | None, view: View) -> Ale
         severity=problem.severity,
         title=problem.title,
         service=problem.name if problem.kind == "service" else "",
-        node_ids=_nodes_of(problem, view),
+        node_ids=nodes_of(problem, view),
         is_flapping=earlier is not None and (earlier.is_flapping or earlier.resolved_at is not None),
     )
 

@@ -1,7 +1,7 @@
 """Gathers the facts for the swarm's status, computes the status, and caches it for all callers."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import islice
@@ -130,9 +130,9 @@ class StatusCollector:
         self._last_offsets_s: Mapping[str, float] = {}
         self._unsent_paths: PathReports = {}
 
-    async def run(self) -> None:
+    async def run(self, record: Callable[[SwarmStatus], Awaitable[None]] | None = None) -> None:
         """Asks the nodes and computes the status at regular intervals while this manager leads, until
-        cancelled.
+        cancelled. ``record`` gets each of these statuses.
         """
         try:
             while True:
@@ -144,7 +144,10 @@ class StatusCollector:
                             await self.domains.observe()
                         with Containment("manager.node-observer", None, passing=(NotLeader,)):
                             await self._observer.observe()
-                        await self._shared(None, None)
+                        status = await self._shared(None, None)
+                        if record is not None:
+                            with Containment("manager.timeline-problems", None):
+                                await record(status)
                 else:
                     self._observer.forget()
                     self.domains.forget()

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
-from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, ONE_OFF_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import CRONJOB_SCALEDOWN_LABEL, DOMAIN_SECRET_LABELS, ONE_OFF_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, FileUse, file_uses, key_of
 from pyswarm.common.domains.labels import labels_of
@@ -25,7 +25,6 @@ FileName = tuple[FileKind, str]
 #: Matches the end of the secret names that ``compose up`` gives to mounted files, and to the parts of mounted
 #: directories.
 _MOUNTED = re.compile(r"-[0-9a-f]{8}(?P<part>\.\d+\.\d+)?\Z")
-_CRONJOB_SCALEDOWN_LABEL = "swarm.cronjob.scaledown"
 
 
 class DeploymentSnapshot(NamedTuple):
@@ -90,7 +89,7 @@ def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
         configs=tuple(replace(reference, config_id="") for reference in container.configs),
     )
     template = replace(template, container_spec=container, networks=tuple(networks), force_update=0)
-    labels = {key: value for key, value in spec.labels.items() if key != _CRONJOB_SCALEDOWN_LABEL}
+    labels = {key: value for key, value in spec.labels.items() if key != CRONJOB_SCALEDOWN_LABEL}
     return replace(spec, labels=labels, task_template=template, pyswarm=replace(spec.pyswarm, image_rebuilt=False))
 
 

@@ -7,6 +7,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Task, TaskState, Volume
@@ -14,9 +15,11 @@ from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.status import Severity
 from pyswarm.common.types.synchronous import Intent, Roles, Stage, Synchronous, SyncReport
+from pyswarm.common.types.timeline import TimelineEntry, TimelineKind
 from pyswarm.common.types.volume import RemovedNode
 from pyswarm.common.volumes.settings import MAX_SIZE_BYTES
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state.timeline import affected_by_name
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
@@ -209,8 +212,8 @@ def advance(tx: Transaction, volumes: Sequence[Volume], reports: NodeReports, wa
 
 
 def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: str) -> None:
-    """Queues a notification for the users if the volumes' DRBD standby, the node ``primary_id``, is taking over
-    and no user has asked for that.
+    """Queues a notification for the users, and adds an entry to the timeline, if the volumes' DRBD standby, the
+    node ``primary_id``, is taking over and no user has asked for that.
     """
     first, cluster = volumes[0], tx.view.cluster
     before = first.replication.synchronous or Synchronous()
@@ -229,6 +232,18 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
         text="The standby had every write that was flushed to disk, and the tasks continue there.",
     )
     tx.update(replace(cluster, notifications=cluster.notifications.with_queued([notification])))
+    entry = TimelineEntry(
+        id=f"{first.uid}/{tx.view.index}",
+        kind=TimelineKind.RECOVERY,
+        type="volume",
+        name=names,
+        text=f"Failed over automatically {way}",
+        at=tx.now,
+        stacks=tuple(sorted({volume.spec.labels.get(STACK_LABEL, "") for volume in volumes})),
+        nodes=(hostname_of(tx.view, first), tx.view.nodes.display_name(primary_id)),
+        affected=affected_by_name(group_of(tx.view, first).services.values()),
+    )
+    tx.add_to_timeline(entry)
 
 
 def _may_fail_over(view: View, volume: Volume) -> bool:

@@ -287,6 +287,7 @@ FOR_VIEWERS = (
     *("GET /tasks", "GET /tasks/{ref}", "GET /tasks/{ref}/logs"),
     *("GET /nodes", "GET /nodes/{ref}"),
     "GET /pyswarm/status",
+    "GET /pyswarm/timeline",
     "GET /pyswarm/host-loss",
     *("GET /pyswarm/domains", "GET /pyswarm/domains/ca", "GET /pyswarm/zones"),
     *("GET /networks", "GET /networks/", "GET /networks/{ref}"),

@@ -46,6 +46,7 @@ from pyswarm.common.types.node import Resources, VolumeSpace
 from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.consensus.leading.redating import RedatingLoop
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.requester import acting_for
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.control.handler_table import HANDLERS, HandlerContext
@@ -53,6 +54,7 @@ from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.conversion import Conversion
 from pyswarm.manager.monitoring.status.collector import StatusCollector
+from pyswarm.manager.monitoring.timeline.recorder import TimelineRecorder
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineSockets
 from pyswarm.manager.resources.allocator import Allocator
@@ -116,6 +118,18 @@ async def _closing_when_cancelled(check: StackCheck) -> None:
         await check.close()
 
 
+class _UncheckedRequest:
+    """Marks changes as a user's, without a check of rights or an entry in the audit trail."""
+
+    noted = False
+
+    def admit(self, tx: Transaction) -> None:
+        """Admits every change."""
+
+    def note(self, tx: Transaction) -> None:
+        """Returns no entry."""
+
+
 class _DirectClient(ShorthandClient):
     """Calls the handlers of the present leader without gRPC."""
 
@@ -130,7 +144,7 @@ class _DirectClient(ShorthandClient):
         if self.origin is not None:
             ORIGIN.set(self.origin)
         while True:
-            with suppress(NotLeader):
+            with suppress(NotLeader), acting_for(_UncheckedRequest() if call.role else None):
                 return await HANDLERS[call].method(self._servicer()._owners[call], request, context)
             await asyncio.sleep(0.1)
 
@@ -191,6 +205,8 @@ class World:
         raft = queries.raft
         raft.term += 1
         await Conversion(store, clock).before_loops()
+        self.timeline = TimelineRecorder(store, raft, clock)
+        store.narrate = self.timeline.narrate
         collectors = CollectorRegistry()
         jobs = JobRunner(store, queries, clock, node_id)
         surveys = Surveys(jobs, clock)

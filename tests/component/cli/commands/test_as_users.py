@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 #: Separated by semicolons; those that remove something come last. Nobody listens at ``{closed}``.
 LINES = """
 version; info; info --format json; help; status; status --format json; support; events --until 0s
-events --audit --until 0s; login --ls; login -u a -p b {closed}; logout {closed}
+events --audit --until 0s; timeline; timeline app; login --ls; login -u a -p b {closed}; logout {closed}
 backup ls; backup download b -o b.tar; backup verify b; backup key; backup recover -f; backup rm b
 backup store add s s3://{closed}/b --secret app_key; backup store ls; backup store rm -f s
 config create app_new file; config inspect app_conf; config inspect --pretty app_conf; config ls
@@ -61,6 +61,8 @@ compose up --wait-timeout 5; compose pull; compose restart db; compose kill db; 
 compose history; compose rollback; compose update 0
 compose rm -f; stack config -c compose.yaml; stack ls; stack ps app; stack services app
 stack history app; stack rollback app; compose promote; service promote app_web
+stack diff -c compose.yaml app; stack backup app; stack drill --dry-run app
+stack restore -f app; stack update app 0
 stack deploy -d -c compose.yaml app; compose down -v; compose down; stack rm app
 """
 #: These do not ask the API as this user, except for the dashboard, which passes its answers on.

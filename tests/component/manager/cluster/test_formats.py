@@ -25,6 +25,7 @@ from pyswarm.common.types import (
     Service,
     ServiceSpec,
 )
+from pyswarm.common.types.timeline import TimelineEntry
 from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats, record_format
 from pyswarm.manager.consensus.raft import Member
 from pyswarm.manager.consensus.state import Store, entry
@@ -109,6 +110,18 @@ async def test_canaries_are_refused_while_a_manager_would_ignore_them() -> None:
     spec = ServiceSpec(name="web", labels={"pyswarm.update.canary": "1"})
     with pytest.raises(FailedPrecondition, match=r"upgrade h2$"):
         await add(Swarm(h2=OLD).store, Service(id="s1", spec=spec))
+
+
+async def test_the_timeline_begins_once_every_manager_reads_it_and_keeps_older_managers_out() -> None:
+    swarm = Swarm(h2=OLD)
+    swarm.store.narrate = lambda tx: tx.add_to_timeline(TimelineEntry(id="told"))
+    await add(swarm.store, service("s1", "web"))
+    assert {entry.schema_of(data) for data in (*swarm.proposer.log, swarm.store.snapshot()())} == {OLD}
+    assert not swarm.store.timeline.encoded()
+    swarm.reads["h2"] = NEW
+    await add(swarm.store, service("s2", "db"))
+    assert {entry.schema_of(data) for data in (swarm.proposer.log[-1], swarm.store.snapshot()())} == {NEW}
+    assert [told.id for told in swarm.store.timeline.entries()] == ["told"]
 
 
 async def test_the_previous_format_is_stored_while_a_manager_is_away() -> None:

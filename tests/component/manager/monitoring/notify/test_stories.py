@@ -86,6 +86,9 @@ def test_only_an_automatic_failover_is_announced_and_the_next_leader_delivers_it
 
     assert admin.titles(10) == [f"FAILOVER: Volume app_data failed over from {first.name} to {second.name}"]
     assert admin.titles(600) == [f"ERROR: Node {first.name} is down"]
+    told = user.run("timeline --format {{.Text}} app")
+    assert told.count("Failed over") == 1
+    assert f"Failed over automatically from {first.name} to {second.name}" in told
 
 
 def test_a_failing_target_shows_in_status_and_gets_its_messages_later(admin: Admin) -> None:

@@ -1,0 +1,83 @@
+"""Decides how the timeline tells of the changes that users request. Pure.
+
+Left out are updates that change nothing, the services of ``compose run``, and swarm-cronjob's runs.
+"""
+
+from collections.abc import Iterator
+
+from pyswarm.common.docker.labels import CRONJOB_ENABLE_LABEL, CRONJOB_SCALEDOWN_LABEL, ONE_OFF_LABEL
+from pyswarm.common.docker.secret_versions import split_name
+from pyswarm.common.services.spec_changes import REPLICAS, RESTART, SpecChange
+from pyswarm.common.types import Service
+from pyswarm.common.types.timeline import TimelineEntry, TimelineKind
+from pyswarm.manager.access.audit.changes import changes_of, in_words, main_change
+from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.consensus.state import Stored, Transaction
+from pyswarm.manager.consensus.state.naming import name_of
+from pyswarm.manager.tasks.deployments.history import history_of
+from pyswarm.manager.tasks.deployments.observed import is_announced
+
+
+def change_entries(tx: Transaction, user: str) -> Iterator[TimelineEntry]:
+    """Yields an entry for each service, secret, config or node that a user's transaction changes, and for changed
+    settings of the swarm.
+    """
+    for kind in ("service", "node", "cluster"):
+        for old, new in tx.changed(kind):
+            yield from _entry_of(tx, kind, old, new, user)
+    for kind in ("secret", "config"):
+        old, new = main_change(tx, kind)
+        # The removal of an old version changes nothing that runs.
+        if new is not None or (old is not None and not split_name(name_of(old))[1]):
+            yield from _entry_of(tx, kind, old, new, user)
+
+
+def _entry_of(
+    tx: Transaction, kind: str, old: Stored | None, new: Stored | None, user: str
+) -> Iterator[TimelineEntry]:
+    obj, changes = new or old, changes_of(old, new)
+    if obj is None or (isinstance(obj, Service) and _is_routine(obj, changes, is_update=bool(old and new))):
+        return
+    if new is None:
+        action, text = "remove", "Removed"
+    elif old is None and (kind == "service" or not changes):
+        action, text = "create", "Joined the swarm" if kind == "node" else "Created"
+    elif changes:
+        action, text = "update", "Changed"
+    else:
+        return
+    stack = stack_of(obj, tx.view)
+    yield TimelineEntry(
+        id=f"{obj.id}/{tx.view.index}",
+        kind=TimelineKind.CHANGE,
+        type="swarm" if kind == "cluster" else kind,
+        name=split_name(name_of(obj))[0],
+        text=f"{text}: {in_words(changes)}" if changes else text,
+        at=tx.now,
+        key=action,
+        user=user,
+        # A user must not learn what a service had before it came into the user's stack.
+        stacks=tuple(dict.fromkeys((stack, stack_of(old or obj, tx.view)))),
+        nodes=(name_of(obj),) if kind == "node" else (),
+        deployment=_announced_number(tx, stack, user),
+    )
+
+
+def _is_routine(service: Service, changes: list[SpecChange], *, is_update: bool) -> bool:
+    labels = service.spec.labels
+    if ONE_OFF_LABEL in labels:
+        return True
+    others = [
+        change
+        for change in changes
+        if change.key not in (REPLICAS, RESTART) and change.detail.lstrip("+-") != CRONJOB_SCALEDOWN_LABEL
+    ]
+    return is_update and CRONJOB_ENABLE_LABEL in labels and not others
+
+
+def _announced_number(tx: Transaction, stack: str, user: str) -> int:
+    """Returns the number of the deployment that the user's client is applying to the stack, or 0."""
+    if not is_announced(tx.view, stack, tx.now):
+        return 0
+    deployment = history_of(tx.view, stack)[-1]
+    return deployment.number if deployment.user == user else 0
