@@ -22,6 +22,7 @@ _SUBSYSTEM = 10
 _BATCH_BEGIN, _BATCH_END, _BATCH_GENERATION = 0x10, 0x11, 1
 _NEW_GENERATION, _GET_GENERATION = 0xA0F, 0xA10  # with the subsystem
 REGISTER = BE32.pack(1)
+_SECOND_REGISTER = BE32.pack(2)
 VERDICT_REGISTER = BE32.pack(0)
 _EQUAL, DIFFERENT = BE32.pack(0), BE32.pack(1)
 _ACCEPT = BE32.pack(1)
@@ -208,12 +209,26 @@ def number(kind: int, given: int) -> bytes:
     return attr(kind, BE32.pack(given))
 
 
-def dnat(register_attr: int) -> bytes:
+def count_in(counter: str) -> bytes:
+    """Returns the nftables rule expression that counts the packet in a named counter."""
+    return expression("objref", number(1, OBJECT_COUNTER) + attr(2, name(counter)))
+
+
+def dnat_to(addr: bytes, port: bytes = b"") -> Iterator[bytes]:
+    """Yields the nftables rule expressions that give a flow a fixed destination address and, if given, port."""
+    yield expression("immediate", attr(1, REGISTER) + value(2, addr))
+    if port:
+        yield expression("immediate", attr(1, _SECOND_REGISTER) + value(2, port))
+    yield dnat(NAT_ADDR_REGISTER, attr(NAT_PORT_REGISTER, _SECOND_REGISTER) if port else b"")
+
+
+def dnat(register_attr: int, more: bytes = b"") -> bytes:
     """Returns the nftables DNAT expression that takes the new destination address (``NAT_ADDR_REGISTER``) or port
-    (``NAT_PORT_REGISTER``) from register 1, which an earlier expression has loaded.
+    (``NAT_PORT_REGISTER``) from register 1, which an earlier expression has loaded. ``more`` has further
+    attributes.
     """
     kind = number(NAT_TYPE, DNAT) + number(NAT_FAMILY, socket.AF_INET)
-    return expression("nat", kind + attr(register_attr, REGISTER))
+    return expression("nat", kind + attr(register_attr, REGISTER) + more)
 
 
 def name(text: str) -> bytes:

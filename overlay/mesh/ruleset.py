@@ -304,7 +304,8 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
                 "goto refuse",
             )
         ),
-        "refuse": NftChain(("meta l4proto tcp reject with tcp reset", "reject with icmp port-unreachable")),
+        # An ICMP error for a datagram would make the next call on the sender's socket fail.
+        "refuse": NftChain(("meta l4proto tcp reject with tcp reset", "drop")),
         "pass": NftChain(
             (
                 f"{other} accept",

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from pyswarm.overlay.linux import nftmessages as nft
 from pyswarm.overlay.linux.netfilter import BE64, NESTED, U32
 from pyswarm.overlay.linux.nftmessages import Message
-from pyswarm.overlay.linux.rtnetlink import attr
+from pyswarm.overlay.linux.rtnetlink import addr_bytes, attr
 from pyswarm.overlay.vips.base_chains import BASE_CHAINS, FORWARDED, OUT, PRIORITY
-from pyswarm.overlay.vips.plan import COUNTER, REFUSE
+from pyswarm.overlay.vips.plan import COUNTER, REFUSE, SINK
 
 VIPS = nft.name("vips")
 _REFUSE = nft.name(REFUSE)
@@ -135,6 +135,21 @@ def _reject(kind: int, icmp_code: int = 0) -> bytes:
     return nft.expression("reject", nft.number(_REJECT_TYPE, kind) + attr(_REJECT_ICMP_CODE, bytes([icmp_code])))
 
 
+def _only(protocol: int) -> tuple[bytes, bytes]:
+    return nft.protocol(), nft.compare(bytes([protocol]))
+
+
+def _refuse_chain() -> Iterator[Message]:
+    """Yields the netlink messages that create the chain for virtual IPs without a ready task."""
+    addr, port = addr_bytes(SINK[0]), SINK[1].to_bytes(2, "big")
+    yield nft.NEW_CHAIN, nft.CREATE, attr(nft.CHAIN_NAME, _REFUSE)
+    yield nft.rule(_REFUSE, *_only(socket.IPPROTO_TCP), _reject(_REJECT_TCP_RST))
+    yield nft.rule(_REFUSE, *_only(socket.IPPROTO_SCTP), _reject(_REJECT_ICMP_UNREACH, _ICMP_PORT_UNREACHABLE))
+    yield nft.rule(_REFUSE, nft.count_in(COUNTER))
+    yield nft.rule(_REFUSE, *_only(socket.IPPROTO_UDP), *nft.dnat_to(addr, port))
+    yield nft.rule(_REFUSE, *nft.dnat_to(addr))
+
+
 def _base_chains() -> Iterator[Message]:
     """Yields the netlink messages that create the nat chains, each with the rule that looks up a virtual IP."""
     for set_id, chain in enumerate(BASE_CHAINS, _FIRST_PROTOCOLS_ID):
@@ -158,7 +173,5 @@ BASE: tuple[Message, ...] = (
     _vips(),
     _counter(),
     *_base_chains(),
-    (nft.NEW_CHAIN, nft.CREATE, attr(nft.CHAIN_NAME, _REFUSE)),
-    nft.rule(_REFUSE, nft.protocol(), nft.compare(bytes([socket.IPPROTO_TCP])), _reject(_REJECT_TCP_RST)),
-    nft.rule(_REFUSE, _reject(_REJECT_ICMP_UNREACH, _ICMP_PORT_UNREACHABLE)),
+    *_refuse_chain(),
 )

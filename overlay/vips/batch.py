@@ -89,8 +89,8 @@ class TableJob(msgspec.Struct):
     - ``resync_count`` is how often `VipService` had been asked to read all tables again when the item was created.
       If that count has grown since, the table has to be read once more.
     - ``recreated`` says that the table was loaded whole.
-    - ``withdrawn`` has the virtual IPs that have lost a task, and ``lost`` the addresses of such tasks that have
-      ended.
+    - ``withdrawn`` has the virtual IPs that have lost a task or got their first, and ``lost`` the addresses of the
+      lost tasks that have ended.
     - ``repaired`` says that another program had changed the table, and ``seen`` is what was read from it.
     """
 

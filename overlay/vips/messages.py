@@ -23,13 +23,13 @@ from pyswarm.overlay.linux.nftmessages import (
     LOOKUP_SREG,
     NAT_ADDR_REGISTER,
     NEW_CHAIN,
-    OBJECT_COUNTER,
     RANDOM,
     REGISTER,
     RULE_CHAIN,
     SET_NAME,
     Message,
     compare,
+    count_in,
     dnat,
     element,
     expression,
@@ -49,7 +49,6 @@ from pyswarm.overlay.vips.plan import COUNTER, REFUSE, TABLE, VipAction, VipStep
 # From linux/netfilter/nf_tables.h.
 _GOTO = -4 & 0xFFFFFFFF
 _DATA_VERDICT, _VERDICT_CODE, _VERDICT_CHAIN = 2, 1, 2
-_OBJREF_TYPE, _OBJREF_NAME = 1, 2
 _NUMGEN_DREG, _NUMGEN_MODULUS, _NUMGEN_TYPE, _NUMGEN_OFFSET = 1, 2, 3, 4
 
 
@@ -94,8 +93,7 @@ def _messages(step: VipStep) -> Iterator[Message]:
             yield from put_elements(choices, (_task(*task) for task in step.tasks))
         case VipAction.FILL_CHAIN:
             # A nat chain sees only the first packet of a flow.
-            count = expression("objref", number(_OBJREF_TYPE, OBJECT_COUNTER) + attr(_OBJREF_NAME, name(COUNTER)))
-            yield rule(chain, protocol(), compare(bytes([socket.IPPROTO_TCP]), DIFFERENT), count)
+            yield rule(chain, protocol(), compare(bytes([socket.IPPROTO_TCP]), DIFFERENT), count_in(COUNTER))
             yield rule(chain, *_to_one_of(choices, step.count))
         case VipAction.MAP:
             yield from put_elements(VIPS, (_goto(vip, chain_of(vip)) for vip in step.vips))

@@ -199,9 +199,9 @@ class Namespace:
     def forget_stale(
         self, vips: Collection[str], lost: Collection[str], want: VipTable, quiet_at: int | None
     ) -> int | None:
-        """Deletes the container's stale conntrack flows to the virtual IPs ``vips``, after tasks were removed from
-        them. ``lost`` has the addresses of those tasks that have ended, and ``want`` maps each virtual IP to its
-        present tasks.
+        """Deletes the container's stale conntrack flows to the virtual IPs ``vips``, after they have lost tasks or
+        got their first task. ``lost`` has the addresses of the tasks that have ended, and ``want`` maps each
+        virtual IP to its present tasks.
 
         Searching for flows is slow. So the search for UDP and ICMP flows is skipped if the nftables counter of
         non-TCP flows to virtual IPs still has the value ``quiet_at``, at which there were none. Returns the

@@ -7,7 +7,7 @@ The rules:
   random ready task. So the client's address stays unchanged, no proxy is involved, and a task can connect to its
   own service.
 - The virtual IP of a service without ready tasks refuses connections at once, except for the clients that reach
-  its starting tasks (`overlay.state.peers`).
+  its starting tasks (`overlay.state.peers`). Its UDP and ICMP flows lead to `SINK` until it has a task.
 - A table is loaded whole if it is missing or malformed, or if the kernel refuses a change. Otherwise it is changed
   only where it differs, each time in one transaction. So one more task costs the same, however many there are.
 - Established connections stay with their task until the task is gone, or its host has stopped reporting.
@@ -18,10 +18,10 @@ The table looks like this:
 
     table ip pswarm
       map vips           virtual IP -> goto its chain, or refuse without ready tasks
-      counter datagrams  flows other than TCP's that were routed to a task
+      counter datagrams  flows other than TCP's that were routed to a task or to the sink
       chain out          (nat, output) for TCP, UDP, SCTP and ICMP: ip daddr vmap @vips
       chain forwarded    (nat, prerouting) the same rule, for clients behind the container
-      chain refuse       reset or unreachable
+      chain refuse       TCP and SCTP are refused; the others are counted, and lead to the sink
       map t<hex>         one per virtual IP: its tasks' addresses, numbered from 0
       chain v<hex>       one per virtual IP: count all but TCP, then dnat to a random task
 
@@ -47,10 +47,15 @@ from pyswarm.overlay.vips.base_chains import BASE_CHAINS, PRIORITY
 TABLE = "pswarm"
 COUNTER = "datagrams"
 REFUSE = "refuse"
+#: Where datagrams are lost without an error, as dropping them in the sender's namespace makes ``sendto`` fail.
+#: This is the broadcast address of the loopback device, for which the kernel sends no ICMP error and answers no
+#: ping. No socket can have the port.
+SINK = ("127.255.255.255", 0)
 #: Virtual IP -> the addresses of its ready tasks, in order.
 VipTable = Mapping[str, tuple[str, ...]]
 
 _HOOKS = {(chain, "nat", PRIORITY) for chain in BASE_CHAINS}
+_REFUSE_RULES = 5
 #: UDP and ICMP: flows without a connection.
 DATAGRAM_PROTOCOLS = (17, 1)
 
@@ -284,7 +289,7 @@ def _table_of(listing: _TableListing) -> VipTable | None:
     mapped, chains, choices, hooks, counters = listing
     if counters != [COUNTER]:
         return None
-    rule_counts = dict.fromkeys(BASE_CHAINS, 1) | {REFUSE: 2}
+    rule_counts = dict.fromkeys(BASE_CHAINS, 1) | {REFUSE: _REFUSE_RULES}
     if hooks != _HOOKS or {name: len(chains.pop(name, [])) for name in rule_counts} != rule_counts:
         return None
     with_tasks = {vip: chain for vip, chain in mapped.items() if chain != REFUSE}
@@ -313,8 +318,14 @@ def _addresses(rules: list[Any], name: str, choices: Mapping[str, Mapping[int, s
 
 
 def withdrawn(have: VipTable, want: VipTable) -> frozenset[str]:
-    """Returns the virtual IPs that have a task in ``have`` which they no longer have in ``want``."""
-    return frozenset(vip for vip, addrs in have.items() if set(addrs) - set(want.get(vip, ())))
+    """Returns the virtual IPs that have a destination in ``have`` which they no longer have in ``want``: a task,
+    or the `SINK` of a virtual IP without tasks.
+    """
+    return frozenset(vip for vip in have if _destinations(have, vip) - _destinations(want, vip))
+
+
+def _destinations(table: VipTable, vip: str) -> set[str]:
+    return set(table[vip] or SINK[:1]) if vip in table else set()
 
 
 def can_wait(have: VipTable, want: VipTable) -> bool:

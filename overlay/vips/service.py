@@ -416,6 +416,7 @@ class VipService(OverlayPart):
         client = self._clients.get(client_id)
         if client is not None and not client.exists:
             client.namespace, client.have, client.known = namespace, have, True
+            client.quiet_at = 0  # The table is the container's first, so it has counted every flow that it routed.
             self._due.add(client_id)
             self._passes.wake()
         else:

@@ -82,11 +82,11 @@ def test_published_ports_work_with_strict_reverse_path_filtering(world: World) -
             space.sh("sh", "-c", strict.replace("echo 1", "echo 0"))
 
 
-def test_a_port_without_a_ready_task_refuses_at_once_on_every_host(world: World) -> None:
+def test_a_port_without_a_ready_task_refuses_connections_and_loses_datagrams(world: World) -> None:
     world.update({A: ("n1", False)})
     for addr in HOSTS:
-        for kind, port in (("tcp", 8080), ("udp", 5300)):
-            assert ask(world.net.switch, addr, port, kind=kind) == ("error", "ConnectionRefusedError")
+        assert ask(world.net.switch, addr, 8080) == ("error", "ConnectionRefusedError")
+        assert ask(world.net.switch, addr, 5300, kind="udp", timeout_s=0.2) == ("error", "TimeoutError")
     assert ask(world.three, "127.0.0.1", 8080) == ("error", "ConnectionRefusedError")
 
 
@@ -95,7 +95,7 @@ def test_a_host_can_use_a_published_port_without_a_ready_task_for_its_own_reques
     address."""
     world.update({A: ("n1", False)})
     host = world.three
-    assert ask(host, "127.0.0.1", 5300, kind="udp") == ("error", "ConnectionRefusedError")
+    assert ask(host, "127.0.0.1", 5300, kind="udp", timeout_s=0.2) == ("error", "TimeoutError")
     with ExitStack() as stack:
         stack.callback(Server(world.net.switch, "other", 9090).stop)
         for kind, port in (("tcp", 8080), ("udp", 5300)):

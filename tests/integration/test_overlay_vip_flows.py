@@ -1,6 +1,7 @@
 """What becomes of connections and other flows to a virtual IP when its tasks change, in real namespaces."""
 
 import asyncio
+import select
 import socket
 from typing import Any
 
@@ -40,20 +41,41 @@ async def test_a_udp_client_gets_another_task_when_its_own_is_withdrawn(containe
         await service.stop()
 
 
-async def test_a_udp_client_from_before_the_first_task_reaches_it(container: Container) -> None:
+async def test_datagrams_are_lost_without_an_error_until_there_is_a_task(container: Container) -> None:
     service = await started(container)
     with entered(container.netns):
-        sender = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    sender.settimeout(3)
+        sender, own_server = socket.socket(type=socket.SOCK_DGRAM), socket.socket(type=socket.SOCK_DGRAM)
+    # Only a connected socket is told of ICMP errors.
+    sender.connect((VIP, 80))
     try:
-        with sender, container.server(ADDRS[0], socket.SOCK_DGRAM):
+        with sender, own_server:
+            own_server.bind(("", 80))
             for _ in range(2):
-                with pytest.raises(PermissionError):
-                    sender.sendto(b"?", (VIP, 80))
+                for _ in range(1000):  # more than the socket's buffer holds
+                    sender.send(bytes(1000), socket.MSG_DONTWAIT)
+                assert select.select([sender, own_server], [], [], 0.1)[0] == []
                 await service.apply(state(ADDRS[0]))
-                sender.sendto(b"?", (VIP, 80))
-                assert sender.recv(100).decode() == ADDRS[0]
+                sender.send(b"first")
+                assert select.select([own_server], [], [], 3)[0]
+                assert own_server.recv(100) == b"first"
                 await service.apply(state())
+    finally:
+        await service.stop()
+
+
+async def test_a_ping_is_lost_without_an_error_while_there_is_no_task(container: Container) -> None:
+    service = await started(container)
+    echo_request = bytes.fromhex("0800f7fe00010000")
+    with entered(container.netns):
+        pinger = socket.socket(type=socket.SOCK_RAW, proto=socket.IPPROTO_ICMP)
+    try:
+        with pinger:
+            pinger.connect((VIP, 0))
+            pinger.send(echo_request)
+            assert select.select([pinger], [], [], 0.1)[0] == []
+            await service.apply(state(ADDRS[1]))
+            pinger.send(echo_request)
+            assert select.select([pinger], [], [], 3)[0]
     finally:
         await service.stop()
 

@@ -104,6 +104,12 @@ def test_virtual_ips_that_lost_a_task_are_found() -> None:
     assert withdrawn(have, want) == {"10.0.1.250", "10.0.1.249"}
 
 
+def test_a_virtual_ip_that_no_longer_leads_to_the_sink_is_found() -> None:
+    have: dict[str, tuple[str, ...]] = {"10.0.1.250": (), "10.0.1.249": (), "10.0.1.248": ()}
+    want = {"10.0.1.250": ("10.0.1.10",), "10.0.1.248": (), "10.0.1.247": ("10.0.1.7",)}
+    assert withdrawn(have, want) == {"10.0.1.250", "10.0.1.249"}
+
+
 VIP, TASK, GONE = "10.0.1.250", "10.0.1.9", "10.0.1.10"
 TCP, UDP, ICMP = 6, 17, 1
 
@@ -188,7 +194,7 @@ def listing(**changes: Any) -> list[dict[str, Any]]:
         "chain": {"chain": {"name": "v0a0001fa"}},
         "rule1": {"rule": {"chain": "out", "expr": [{}, {}]}},
         "rule2": {"rule": {"chain": "refuse", "expr": [{}, {}]}},
-        "rule3": {"rule": {"chain": "refuse", "expr": [{}]}},
+        **{f"rule{number}": {"rule": {"chain": "refuse", "expr": [{}]}} for number in range(3, 7)},
         "count": {"rule": {"chain": "v0a0001fa", "expr": [{"match": {}}, {"counter": "datagrams"}]}},
         "dnat": dnat(1),
     }
