@@ -148,7 +148,7 @@ class Folders:
     @property
     def names_socket(self) -> Path:
         """The Unix socket of the process that keeps the DNS resolver's sockets open while the daemon restarts."""
-        return self.run / "names.sock"
+        return self.run / "resolver.sock"
 
     @property
     def saved_names(self) -> Path:

@@ -7,6 +7,7 @@ bandwidth limits, anti-spoofing, isolation, replication, the engine's rules, and
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -38,10 +39,11 @@ from pyswarm.overlay.ipv6.service import Ipv6Relays
 from pyswarm.overlay.isolation.plan import TABLE_PREFIX as ISOLATION_PREFIX
 from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.isolation.service import ProjectFilter
-from pyswarm.overlay.linux.address import put_local_addr, remove_local_addr
+from pyswarm.overlay.linux.address import remove_local_addr
 from pyswarm.overlay.loops.kernelthread import KernelThread
 from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.mesh.reconcile import MeshReconciler
+from pyswarm.overlay.mesh.resolver_address import ResolverAddress
 from pyswarm.overlay.mesh.service import MeshService
 from pyswarm.overlay.proxy.access_log import AccessLog
 from pyswarm.overlay.proxy.metrics import RequestMetrics
@@ -94,8 +96,6 @@ class OverlayParts:
         mtu: int = 0,
         transport: str = "auto",
         resync_s: float = RESYNC_S,
-        dns_addr: str = RESOLVER_ADDR,
-        dns_port: int = RESOLVER_PORT,
         dns_holder_socket: Path | None = None,
         saved_names: SavedNames | None = None,
         saved_refusals: SavedRefusals | None = None,
@@ -135,10 +135,8 @@ class OverlayParts:
         self.name_service = NameService(
             clock=clock,
             collectors=collectors,
-            put_addr=lambda: self._thread.run(lambda: put_local_addr(dns_addr)),
-            remove_addr=lambda: self._thread.run(lambda: remove_local_addr(dns_addr)),
-            addr=dns_addr,
-            port=dns_port,
+            put_addr=partial(self._thread.run, ResolverAddress().put),
+            remove_addr=lambda: self._thread.run(lambda: remove_local_addr(RESOLVER_ADDR)),
             holder_socket=dns_holder_socket,
             resolv_conf=resolv_conf,
             upstream_dns=upstream_dns,
@@ -158,7 +156,7 @@ class OverlayParts:
             vips=self.vips,
             names=self.name_service,
         )
-        self._build_checks((dns_addr, dns_port))
+        self._build_checks()
         #: The parts in the order in which they start; they stop in the reverse order. The tunnel has to exist
         #: before the devices that use it, and names come last, as they lead to what the other parts have made.
         self._parts = _present(
@@ -272,8 +270,8 @@ class OverlayParts:
             on_change=self.firewall.resync,
         )
 
-    def _build_checks(self, resolver: tuple[str, int]) -> None:
-        """Builds the parts that watch and probe the other parts. ``resolver`` is the DNS server's address."""
+    def _build_checks(self) -> None:
+        """Builds the parts that watch and probe the other parts."""
         self.paths = PathCheck(
             node_id=self.node_id,
             underlay_addr=self._underlay_addr,
@@ -291,7 +289,7 @@ class OverlayParts:
             metrics=self._metrics,
             repairs=self._repairs,
             state=lambda: self.desired.state,
-            resolver=resolver,
+            resolver=(RESOLVER_ADDR, RESOLVER_PORT),
             hosts=self.hosts,
             paths=self.paths,
             idle=self.vips.idle_addrs,

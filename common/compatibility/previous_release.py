@@ -11,6 +11,7 @@ Whatever this release adds passes one gate, the format ``NEW_FORMAT``:
 
 The next release deletes these marks and questions. See docs/design/raft.md, "Managers of two releases".
 It also deletes ``overlay/etcd/previous_values.py``, which reads what a leader of the previous release writes;
+``overlay/dns/previous_sockets.py`` and the firewall's ``_PREVIOUS_OPENINGS``, which clear up after its resolver;
 ``daemon/membership/older_managers.py``, as every later manager says its format in ``RootReply.reads``;
 the job ``VERIFY_BACKUP`` in ``proto/jobs.py``, which only such a leader orders; and the fields that only that
 release reads: ``keeps_groups``, ``keeps_any_spelling``, ``needs_upgrade`` and ``reports_pause``.

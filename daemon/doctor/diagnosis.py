@@ -8,6 +8,7 @@ import msgspec
 from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.domains.labels import PROXY_PORTS
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.common.nodes.disk_space import has_no_inodes, is_full, is_nearly_full, lacks_inodes
 from pyswarm.daemon.addresses import endpoint_of
@@ -22,7 +23,6 @@ from pyswarm.overlay.firewall.plan import RequiredPort
 MAX_APART_S = 3600.0
 NOTED_APART_S = 5.0
 OLDEST_ENGINE = (20, 10)
-_DNS_PORT = 53
 #: A command that makes the kernel consult the host's own routes after pyswarm's rules, and before the usual rules
 #: of Tailscale and wg-quick.
 _LOCAL_ROUTES_FIRST = "ip rule add priority 5000 lookup main suppress_prefixlength 0"
@@ -130,10 +130,12 @@ def _ports(facts: DoctorFacts) -> Iterator[HostProblem]:
             remedy = "stop it, or give it another port"
         yield _broken(f"port {port}, which pyswarm needs for {purpose}, is held by {by}: {remedy}")
     for listener in facts.listeners:
-        if listener.port == _DNS_PORT and listener.addr in _ANYWHERE and listener.pid not in facts.own_pids:
+        is_foreign = listener.pid not in facts.own_pids
+        if listener.port == RESOLVER_SOCKET_PORT and listener.addr in _ANYWHERE and is_foreign:
             yield _broken(
-                f"{listener.program or 'a process'} (pid {listener.pid}) listens on port 53/{listener.protocol} "
-                "of all addresses, so containers cannot look up names: let it listen on single addresses only"
+                f"{listener.program or 'a process'} (pid {listener.pid}) listens on port "
+                f"{listener.port}/{listener.protocol} of all addresses, so containers cannot look up names: "
+                "let it listen on single addresses only"
             )
 
 
@@ -369,7 +371,7 @@ def _dns_lookups(facts: DoctorFacts) -> Iterator[HostProblem]:
     elif facts.failed_lookups and not facts.conntrack.is_full:
         yield _broken(
             f"{facts.failed_lookups[0]}: the host's firewall must accept TCP and UDP to {RESOLVER_ADDR} port "
-            f"{_DNS_PORT} on the interfaces pswgw, pswb* and docker_gwbridge"
+            f"{RESOLVER_SOCKET_PORT} on the interfaces pswgw, pswb* and docker_gwbridge"
         )
 
 

@@ -7,12 +7,15 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns.containers import ContainerListeners
+from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.previous_sockets import PREVIOUS_HOLDER, answer_until_closed
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.saved import SavedNames
 from pyswarm.overlay.dns.server import DnsServer
@@ -20,7 +23,7 @@ from pyswarm.overlay.dns.upstream import PORT, ResolvConf, Upstream
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
 from pyswarm.overlay.loops.part import OverlayPart
-from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT, LocalNetwork
+from pyswarm.overlay.types.network import RESOLVER_ADDR, LocalNetwork
 
 log = get_logger("dns")
 
@@ -34,8 +37,8 @@ _CONTAINERS_HOLDER = "dns.sock"
 
 
 class NameService(OverlayPart):
-    """This host's DNS service for containers. It runs the resolver in each registered container and on the host's
-    address ``addr``.
+    """This host's DNS service for containers. It runs the resolver in each registered container and on the
+    resolver's address on the host.
 
     - ``put_addr`` adds that address to the host, and is called regularly. ``remove_addr`` removes the address.
     - ``upstream_dns``, if not empty, are asked instead of the name servers in ``resolv_conf``.
@@ -52,8 +55,6 @@ class NameService(OverlayPart):
         collectors: CollectorRegistry | None,
         put_addr: Callable[[], Awaitable[None]],
         remove_addr: Callable[[], Awaitable[None]],
-        addr: str = RESOLVER_ADDR,
-        port: int = RESOLVER_PORT,
         holder_socket: Path | None = None,
         resolv_conf: str = RESOLV_CONF,
         upstream_dns: Sequence[str] = (),
@@ -66,11 +67,13 @@ class NameService(OverlayPart):
         self._remove_addr = remove_addr
         self._saved = saved
         given = [(server, PORT) for server in upstream_dns]
-        servers = (lambda: given) if given else ResolvConf(resolv_conf, addr)
-        self._resolver = Resolver(Upstream(servers), metrics, own_addr=addr, attached=attached)
+        servers = (lambda: given) if given else ResolvConf(resolv_conf, RESOLVER_ADDR)
+        self._resolver = Resolver(Upstream(servers), metrics, own_addr=RESOLVER_ADDR, attached=attached)
         holder_path = None if holder_socket is None else holder_socket.with_name(_CONTAINERS_HOLDER)
         self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path)
-        self._server = DnsServer(self._resolver, metrics, addr, port, holder_socket)
+        self._server = DnsServer(self._resolver, metrics, RESOLVER_ADDR, RESOLVER_SOCKET_PORT, holder_socket)
+        self._previous_holder = None if holder_socket is None else holder_socket.with_name(PREVIOUS_HOLDER)
+        self._metrics = metrics
         self._tasks = TaskGroupOwner("overlay")
         self._listening = False
         self._last_error = ""
@@ -86,6 +89,9 @@ class NameService(OverlayPart):
                 self._tasks.spawn(self._stop_waiting_later(), "dns-first-state")
         await self._containers.start()
         await self._try_to_listen()
+        if self._previous_holder is not None:
+            handler = QueryHandler(self._resolver, self._metrics, OpenQueries())
+            self._tasks.spawn(answer_until_closed(self._previous_holder, handler, self._clock), "dns-previous")
         self._tasks.keep(self._retry_forever, "dns-upkeep")
 
     async def stop(self, *, for_good: bool = False) -> None:

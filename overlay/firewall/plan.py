@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.overlay.firewall.rules import (
     MESH_ENTRY_RULE,
     BaseChain,
@@ -32,7 +33,8 @@ from pyswarm.overlay.types.proxy import PROXY_UID
 #: The first packet of a connection.
 _NEW: Packet = {"family": ("ipv4",), "state": ("new",), "packet_type": ("unicast",), "sport": (50_000,)}
 _INCOMING: Packet = {**_NEW, "daddr_type": ("local",)}
-_TO_RESOLVER: Packet = {**_INCOMING, "daddr": (address(RESOLVER_ADDR),), "dport": (RESOLVER_PORT,)}
+#: A query after the guard has redirected it.
+_TO_RESOLVER: Packet = {**_INCOMING, "daddr": (address(RESOLVER_ADDR),), "dport": (RESOLVER_SOCKET_PORT,)}
 _PING: Packet = {"protocol": ("icmp",), "icmp_type": ("echo-request",)}
 _NAMES, _PROBES = "containers' DNS queries", "the probes between hosts"
 _UFW_RULES = "ufw-user-input"
@@ -61,10 +63,8 @@ class Opening(NamedTuple):
         return f"pyswarm {self.name}" if chain.program == "nft" else f"{self.iptables} -j ACCEPT"
 
 
-def _openings() -> Iterator[Opening]:
-    """Yields the accept rules that every host's firewall needs: for DNS queries to pyswarm's resolver, for the
-    pings with which hosts probe each other, and for the HTTPS proxy's connections to tasks.
-    """
+def _query_openings(port: int, name: str) -> Iterator[Opening]:
+    """Yields the accept rules for containers' DNS queries to this port of pyswarm's resolver."""
     bridges = {"psw*": (EGRESS_DEVICE, bridge_name(4096)), "docker_gwbridge": ("docker_gwbridge",)}
     for pattern, devices in bridges.items():
         for protocol in ("udp", "tcp"):
@@ -72,11 +72,17 @@ def _openings() -> Iterator[Opening]:
                 "input",
                 _NAMES,
                 {**_TO_RESOLVER, "iif": devices, "protocol": (protocol,)},
-                f"-d {RESOLVER_ADDR}/32 -i {pattern.replace('*', '+')} "
-                f"-p {protocol} -m {protocol} --dport {RESOLVER_PORT}",
-                f'iifname "{pattern}" ip daddr {RESOLVER_ADDR} {protocol} dport {RESOLVER_PORT}',
-                f"dns {devices[0]} {protocol}",
+                f"-d {RESOLVER_ADDR}/32 -i {pattern.replace('*', '+')} -p {protocol} -m {protocol} --dport {port}",
+                f'iifname "{pattern}" ip daddr {RESOLVER_ADDR} {protocol} dport {port}',
+                f"{name} {devices[0]} {protocol}",
             )
+
+
+def _openings() -> Iterator[Opening]:
+    """Yields the accept rules that every host's firewall needs: for DNS queries to pyswarm's resolver, for the
+    pings with which hosts probe each other, and for the HTTPS proxy's connections to tasks.
+    """
+    yield from _query_openings(RESOLVER_SOCKET_PORT, "queries")
     for device in names.DEVICES:
         peer = (address(names.mesh_addr(1, device)),)
         yield Opening(
@@ -140,6 +146,8 @@ def _replication_opening(hook: Hook, direction: Literal["i", "o"]) -> Opening:
 
 
 _OPENINGS = tuple(_openings())
+#: The rules that only the previous release adds.
+_PREVIOUS_OPENINGS = tuple(_query_openings(RESOLVER_PORT, "dns"))
 _WITH_REPLICATION = (*_OPENINGS, _replication_opening("input", "i"), _replication_opening("output", "o"))
 
 
@@ -162,7 +170,8 @@ def additions(chain: BaseChain, *, replicates: bool = False) -> list[str]:
 
 def removals(chain: BaseChain) -> list[str]:
     """Returns the nft or iptables commands that remove pyswarm's rules from ``chain``."""
-    labels = {opening.label(chain) for opening in _WITH_REPLICATION if opening.hook == chain.hook}
+    openings = (*_WITH_REPLICATION, *_PREVIOUS_OPENINGS)
+    labels = {opening.label(chain) for opening in openings if opening.hook == chain.hook}
     ours = [rule for rule in chain.chains.get(chain.name, ()) if rule.label in labels]
     if chain.program == "nft":
         return [f"delete rule {chain.table} {chain.name} handle {rule.handle}" for rule in ours]

@@ -7,12 +7,13 @@ ports are published. Pure.
   but does not keep them in place. Reloading the firewall can remove the engine's rules, and the cluster's networks
   would no longer be isolated from each other.
 - As the guard exists even while no port is published, it also clamps the MSS of forwarded TCP connections to the
-  MTU of their route.
+  MTU of their route, and redirects DNS queries to the port of the resolver's sockets.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT, Underlay, bridge_name
@@ -31,16 +32,27 @@ OUT_OF_NETWORKS: Final = 'iifname "pswb*" iifname . oifname != @within jump leav
 #: Containers that are on another network as well reach them by the egress bridge.
 _LEAVE: Final = NftChain((f"{_NOT_FOR_PUBLISHED_PORT} drop", "ct direction original iifname @internal drop"))
 TO_THE_HOST: Final = 'iifname "pswb*" ct state new iifname @internal jump names_only'
-_NAMES: Final = f"meta l4proto {{ tcp, udp }} th dport {RESOLVER_PORT}"
-_NAMES_ONLY: Final = NftChain((f"ip daddr {RESOLVER_ADDR} {_NAMES} accept", "drop"))
+_TO_PORT: Final = "meta l4proto { tcp, udp } th dport"
+_NAMES_ONLY: Final = NftChain((f"ip daddr {RESOLVER_ADDR} {_TO_PORT} {RESOLVER_SOCKET_PORT} accept", "drop"))
+_REDIRECT: Final = f"{_TO_PORT} {RESOLVER_PORT} dnat to {RESOLVER_ADDR}:{RESOLVER_SOCKET_PORT}"
 #: Redirects DNS queries from internal networks to the resolver. They are sent to the host's address on the
 #: network's bridge, the only one that a container without the egress bridge can reach.
-_NAMES_TO_RESOLVER: Final = (
-    f'iifname "pswb*" iifname @internal fib daddr type local {_NAMES} dnat to {RESOLVER_ADDR}'
-)
+_NAMES_TO_RESOLVER: Final = f'iifname "pswb*" iifname @internal fib daddr type local {_REDIRECT}'
 #: The resolver tells by the source address that a query comes from an internal network, and must not be forwarded.
 _FORGED_QUERIES: Final = (
-    f'iifname "pswb*" iifname @internal {_NAMES} fib daddr type local fib saddr . iif oif missing drop'
+    f'iifname "pswb*" iifname @internal {_TO_PORT} {{ {RESOLVER_PORT}, {RESOLVER_SOCKET_PORT} }} '
+    "fib daddr type local fib saddr . iif oif missing drop"
+)
+#: The part of the guard that redirects queries for the resolver's address, from containers and from the host. It
+#: needs no state of the cluster. Its chains run after forged queries are dropped, and before the engine's rules,
+#: which take port 53 of every address for a container that publishes it.
+QUERY_REDIRECT: Final = NftTable(
+    names.GUARD_TABLE,
+    {
+        name: NftChain((f"ip daddr {RESOLVER_ADDR} {_REDIRECT}",), f"nat hook {hook} priority -104")
+        for name, hook in (("queries", "prerouting"), ("own_queries", "output"))
+    },
+    {},
 )
 #: Containers of different networks share the egress bridge. Connections to them through it are accepted only for
 #: ports that the cluster or the engine publishes.
@@ -103,6 +115,7 @@ def guard_table(
         {
             # This chain runs before published ports are forwarded, as one of them may be port 53.
             "ask": NftChain((_FORGED_QUERIES, _NAMES_TO_RESOLVER), "nat hook prerouting priority -106"),
+            **QUERY_REDIRECT.chains,
             "arrive": NftChain(
                 (*frames.input, f"{arrives} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
             ),

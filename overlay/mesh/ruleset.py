@@ -30,8 +30,8 @@ _NOT_ADMITTED = f"meta mark & {names.MARK_MASK:#x} != {names.ADMITTED_MARK:#x}"
 _OPENING = "tcp flags & syn == syn"
 _PORT = "meta l4proto . th dport"
 _KEEP = 0xFFFFFFFF & ~names.MARK_MASK
-#: Matches packets to this host, except to the resolver's address. The resolver keeps its port 53, while a service
-#: may publish port 53 on the host's other addresses.
+#: Matches packets to this host, except to the resolver's address. Queries reach the resolver there, while a
+#: service may publish port 53 on the host's other addresses.
 _TO_HERE = f"ip daddr != {RESOLVER_ADDR} fib daddr type local"
 #: The suffixes in the names of a port's maps of tasks. The second map is for packets from containers on the egress
 #: bridge.

@@ -17,6 +17,7 @@ RESOLVER_ADDR = "169.254.53.53"
 """The resolver's address. It is the same on every host, so that it can be written into a container's settings, and
 link-local, so that no packet for it leaves the host."""
 
+#: The port to which queries are sent.
 RESOLVER_PORT = 53
 #: The name that the resolver answers with its own address, so that checks can tell whether queries reach it.
 RESOLVER_NAME = "resolver.pyswarm.internal"

@@ -90,7 +90,7 @@ def test_network_check_reports_repaired_damage_and_a_host_that_is_cut_off(cluste
     assert status == 1
     assert "\nh4:\n  BROKEN: rule failed: the chain INPUT of iptables drops containers' DNS queries" in out
     assert re.search(r"\n  BROKEN: names failed: everywhere\S+ cannot resolve names", out), out
-    assert re.search(r"broken: everywhere\S+ cannot resolve names .* 169.254.53.53 port 53", advice), advice
+    assert re.search(r"broken: everywhere\S+ cannot resolve names .* 169.254.53.53 port 253", advice), advice
 
     cluster.lab.cut("h4")
     status, out, err = check(cluster)

@@ -5,16 +5,19 @@ import json
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 from support.cluster import Cluster
 from support.engine_labs import with_engines
-from support.env import wait_until
+from support.env import require_binary, wait_until
+from support.outside import Outside
 from support.own_certificates import certificate_pem, key_pem, new_key
 from support.program_image import build_program_image
+
+from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_NAME
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -186,3 +189,34 @@ def test_a_client_of_a_wireguard_server_resolves_and_reaches_a_service(
         # The tunnel's MTU is larger than the network's, so only a large file shows that full packets pass.
         digest = hashlib.sha256(Path(str(shutil.which("wireguard-go"))).read_bytes()).hexdigest()
         assert digest in in_client("timeout 40 wget -q -O- http://web/wireguard-go | sha256sum")
+
+
+@pytest.mark.parametrize("host", ["h1", "h2"])
+def test_a_name_server_on_port_53_in_mode_host_sees_its_clients(
+    swarm: Cluster, project: Project, host: str
+) -> None:
+    require_binary("dig")
+    name, blocked = f"blocker-{host}", "192.0.2.99"
+    command = f"dnsmasq --no-daemon --no-resolv --log-queries --address=/#/{blocked}"
+    ports = [{"mode": "host", "target": 53, "published": 53, "protocol": protocol} for protocol in ("udp", "tcp")]
+    services = {"dns": service(host, command, ports=ports), "web": service(host, "httpd -f -h /bin")}
+    project.up({"name": name, "services": services})
+
+    with closing(Outside(swarm.lab)) as outside:
+        for protocol in ("notcp", "tcp"):
+            query = ("dig", "+short", f"+{protocol}", f"@{swarm.lab.ip(host)}", f"{protocol}.example")
+            assert outside.run(*query).split() == [blocked]
+        (server,) = swarm.running(f"{name}_dns")
+        for protocol in ("notcp", "tcp"):
+            line = f"query[A] {protocol}.example from {outside.addr}"
+            assert line in swarm.lab.docker(host, "logs", server.container).stderr
+
+    (web,) = swarm.running(f"{name}_web")
+    (virtual_ip,) = swarm.get(f"/services/{name}_web")["Endpoint"]["VirtualIPs"]
+    # The engine forwards to the second address. The engine's rules for port 53 must not take those queries.
+    for resolver in ("127.0.0.11", RESOLVER_ADDR):
+        answer = swarm.inside(host, web.container, "nslookup", "-type=a", "web", resolver).stdout
+        assert virtual_ip["Addr"].partition("/")[0] in answer.split()
+    for protocol in ("+notcp", "+tcp"):
+        answer = swarm.lab.sh(host, "dig", "+short", protocol, f"@{RESOLVER_ADDR}", RESOLVER_NAME).stdout
+        assert answer.split() == [RESOLVER_ADDR]

@@ -215,12 +215,13 @@ def test_ports_that_are_not_available_are_refused_in_one_line(cluster: Cluster, 
     (web,) = create(cluster, "web", 1, "-p", "8080:80")
     service = cluster.get("/services/web")["ID"]
     expected = f"port '8080' is already in use by service 'web' ({service}) as an ingress port"
+    remedy = ": choose another published port, such as 30000"
     for client in ("pyswarm", "docker"):
         argv = ("create", "-d", "--name", "b", "-p", "8080:80", "busybox:latest", "true")
         assert refusal(cluster, *argv, client=client).endswith(expected)
         for option, reason in (
-            ("2377:80", "port '2377' is used by pyswarm itself (managers, tcp)"),
-            ("4789:80/udp", "port '4789' is used by pyswarm itself (overlay networks, udp)"),
+            ("2377:80", "port '2377' is used by pyswarm itself (managers, tcp)" + remedy),
+            ("4789:80/udp", "port '4789' is used by pyswarm itself (overlay networks, udp)" + remedy),
             ("8443:80/sctp", "protocol sctp is not supported by this version of pyswarm: tcp and udp are"),
             ("target=80,published=8080,mode=host", expected),
         ):

@@ -12,6 +12,7 @@ import pytest
 from support.env import require_binary, require_root
 from support.overlay_net import Net, Space, run
 
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.daemon.doctor.diagnosis import HostProblem, diagnose
 from pyswarm.daemon.doctor.facts import DoctorFacts, ManagerFacts
@@ -129,16 +130,24 @@ def test_containers_reach_the_resolver_and_nothing_else_until_the_host_leaves(na
     container.ip("route", "add", RESOLVER_ADDR, "via", host.addr)
     load(host, *FIREWALLS[name])
     before = within(host, read_firewalls).chains
-    assert not arrives(container, host, RESOLVER_ADDR, 53)
+    assert not arrives(container, host, RESOLVER_ADDR, RESOLVER_SOCKET_PORT)
 
     found = within(host, lambda: change_firewalls(plan.additions))
     assert (bool(found.changed), found.errors, list(plan.local_blocks(found.chains))) == (True, [], [])
-    assert arrives(container, host, RESOLVER_ADDR, 53)
-    assert arrives(host, host, RESOLVER_ADDR, 53)
-    assert not arrives(container, host, host.addr, 53)
+    assert arrives(container, host, RESOLVER_ADDR, RESOLVER_SOCKET_PORT)
+    assert arrives(host, host, RESOLVER_ADDR, RESOLVER_SOCKET_PORT)
+    assert not arrives(container, host, host.addr, RESOLVER_SOCKET_PORT)
     assert not within(host, lambda: change_firewalls(plan.additions)).changed
     load(net.hosts[2], "nft -f -", host.sh("nft", "list", "ruleset"))  # as at boot
 
+    assert within(host, lambda: change_firewalls(plan.removals)).chains == before
+
+
+def test_the_previous_releases_rules_for_queries_are_removed_too(net: Net) -> None:
+    host = net.hosts[0]
+    load(host, "iptables -P INPUT DROP")
+    before = within(host, read_firewalls).chains
+    load(host, f"iptables -I INPUT -d {RESOLVER_ADDR} -i psw+ -p udp --dport 53 -j ACCEPT")
     assert within(host, lambda: change_firewalls(plan.removals)).chains == before
 
 

@@ -282,7 +282,7 @@ def test_prune_removes_only_our_own_strays(world: World) -> None:
         wait_until(
             lambda: RESOLVER_ADDR in world.one.ip("addr", "show", "dev", "lo"), 5, "names have their address"
         )
-        assert ":53" in world.one.sh("ss", "-Hnltu", "src", RESOLVER_ADDR)
+        assert ":253" in world.one.sh("ss", "-Hnltu", "src", RESOLVER_ADDR)
         assert world.one.tell("leftovers") == [VXLAN], "all of ours, and nothing else"
         assert RESOLVER_ADDR not in world.one.ip("addr", "show", "dev", "lo")
         world.one.tell("reconcile")

@@ -17,7 +17,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "firewall-opened-for-any-address",
         "containers get through the host's firewall to the resolver only",
-        "_openings",
+        "_query_openings",
         "ip daddr {RESOLVER_ADDR} {protocol} dport",
         "{protocol} dport",
         f"{_FIREWALL}::test_containers_reach_the_resolver_and_nothing_else_until_the_host_leaves",

@@ -39,6 +39,15 @@ MUTANTS: tuple[Mutant, ...] = (
         "unit/overlay/test_guard.py::test_from_internal_networks_the_host_answers_names_only",
     ),
     safeguard(
+        "queries-go-to-a-published-port-53",
+        "queries for the resolver do not reach another name server of the host",
+        "ResolverAddress.put",
+        "not self._has_redirected",
+        "False",
+        "integration/test_resolver_address.py::"
+        "test_queries_reach_the_resolver_beside_a_server_on_port_53_of_all_addresses",
+    ),
+    safeguard(
         "unlisted-client-gets-any-stack",
         "a name of several stacks is not answered before the client's stack is known",
         "ClusterNames.answer",

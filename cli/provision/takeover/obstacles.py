@@ -19,11 +19,18 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import TASK_ID_LABEL
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.text import abridged
 
 _ETCD_PORTS = (2379, 2380)
 #: No service may publish these, besides the ports that the hosts need.
-_RESERVED_PORTS = ("2377/tcp", "2378/tcp", "9323/tcp")
+_RESERVED_PORTS = (
+    f"{RESOLVER_SOCKET_PORT}/tcp",
+    f"{RESOLVER_SOCKET_PORT}/udp",
+    "2377/tcp",
+    "2378/tcp",
+    "9323/tcp",
+)
 _SHORTEST_WAY_BACK = timedelta(days=2)
 
 

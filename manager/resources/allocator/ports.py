@@ -1,7 +1,8 @@
 """Checks the ports that services publish, and chooses a number for each ``ingress`` port that has none. Pure.
 
 1. A port number that a service already publishes with the same protocol and mode is not checked again.
-2. No service may newly publish a port that is reserved for pyswarm itself (``own_ports``).
+2. No service may newly publish a port that is reserved for pyswarm itself (``own_ports``). In ``host`` mode,
+   that includes the ports on which synchronous volumes are replicated.
 3. Services may share a port only if all publish it in ``host`` mode, as their tasks then run on different nodes.
 4. A new port in ``ingress`` mode is refused if a host that is not away reports a listener on it, or if a Docker
    Engine has chosen it for another service's task.
@@ -17,7 +18,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from pyswarm.common.drbd.replication_network import replication_port
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.types import Node, PortConfig, Service, Task
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.transports import uses_wireguard, wireguard_port
@@ -29,9 +32,11 @@ LAST_DYNAMIC: Final = 32_767
 PortKey = tuple[str, int]
 """(protocol, published port)"""
 
-#: The default TCP ports that are reserved for pyswarm itself. They are kept free on every host, whatever its
+#: The default ports that are reserved for pyswarm itself. They are kept free on every host, whatever its
 #: present role.
 _OWN: Final = {
+    ("tcp", RESOLVER_SOCKET_PORT): "the resolver",
+    ("udp", RESOLVER_SOCKET_PORT): "the resolver",
     ("tcp", 2377): "managers",
     ("tcp", 2378): "joining nodes",
     ("tcp", 2379): "etcd",
@@ -59,14 +64,18 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
     nodes = [node for node in view.nodes.values() if not node.status.is_away]
     own = own_ports(view)
     new = [port for port in spec.ports if port.published_port and (_key(port), port.publish_mode) not in known]
+    taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
     if new:
         # The ports in use are indexed first, as there may be a thousand new ports.
         holders, engine_chosen = _holders(others), _engine_chosen_ports(view, others)
         listeners = {text: node for node in reversed(nodes) for text in node.description.listening}
+        reserved = {"ingress": own, "host": own | _replication_ports(view)}
         for port in new:
-            _check_free(port, holders.get(_key(port), ()), listeners, own, visible)
+            if (owner := reserved[port.publish_mode].get(_key(port))) is not None:
+                in_use = {*taken, *engine_chosen, *map(_key, spec.ports)}
+                raise _reserved_refusal(port, owner, _free_numbers(port.protocol, in_use, set(listeners)))
+            _check_free(port, holders.get(_key(port), ()), listeners, visible)
             _check_not_engine_chosen(port, engine_chosen, visible)
-    taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
     return _choose(spec.ports, held, taken, nodes)
 
 
@@ -94,20 +103,32 @@ def _engine_chosen_ports(view: View, services: Iterable[Service]) -> dict[PortKe
     return found
 
 
+def _replication_ports(view: View) -> dict[PortKey, str]:
+    """Returns the ports on which DRBD may listen, each with its purpose. DRBD has addresses of its own, which the
+    routing mesh leaves alone. But in ``host`` mode, the engine binds a port on all addresses.
+    """
+    states = (volume.replication.synchronous for volume in view.volumes.values())
+    return {("tcp", replication_port(state.roles.resource)): "a synchronous standby" for state in states if state}
+
+
+def _reserved_refusal(port: PortConfig, owner: str, free_numbers: Iterator[int]) -> InvalidArgument:
+    example = f", such as {number}" if (number := next(free_numbers, 0)) else ""
+    return _refused(
+        f"port '{port.published_port}' is used by pyswarm itself ({owner}, {port.protocol}): "
+        f"choose another published port{example}"
+    )
+
+
 def _check_free(
     port: PortConfig,
     holders: Iterable[tuple[Service, PortConfig]],
     listeners: Mapping[str, Node],
-    own: Mapping[PortKey, str],
     visible: View,
 ) -> None:
-    """Raises InvalidArgument if a new port conflicts with pyswarm's own ports, with another service's, or, in
-    ``ingress`` mode, with a listener on a host.
+    """Raises InvalidArgument if a new port conflicts with another service's or, in ``ingress`` mode, with a
+    listener on a host.
     """
     number = port.published_port
-    owner = own.get((port.protocol, number))
-    if owner is not None:
-        raise _refused(f"port '{number}' is used by pyswarm itself ({owner}, {port.protocol})")
     for other, held in holders:
         # Services may share a port in ``host`` mode, as their tasks then run on different nodes.
         if "ingress" in (port.publish_mode, held.publish_mode):

@@ -182,13 +182,18 @@ def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, te
 
 def free_resource(view: View, reports: NodeReports) -> int | None:
     """Returns the lowest DRBD resource number that no stored volume or host is known to use, or None if all are
-    taken. A volume keeps its number for good, as a former standby may still use it.
+    taken. A volume keeps its number for good, as a former standby may still use it. A number counts as taken
+    while a service publishes its port in ``host`` mode.
     """
     states = [volume.replication.synchronous for volume in view.volumes.values()]
     if view.cluster is not None:
         states += [removed.state for removed in view.cluster.removed_standbys]
     used = {state.roles.resource for state in states if state is not None}
     used |= {report.copy.roles.resource for _, report in reports.all() if report.copy.metadata_generation}
+    for service in view.services.values():
+        for port in service.endpoint.ports:
+            if (port.protocol, port.publish_mode) == ("tcp", "host") and port.published_port in REPLICATION_PORTS:
+                used.add(REPLICATION_PORTS.index(port.published_port))
     return next((number for number in range(len(REPLICATION_PORTS)) if number not in used), None)
 
 

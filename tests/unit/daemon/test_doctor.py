@@ -57,8 +57,8 @@ BROKEN = {
     ),
     "a VXLAN device": (without(taken_ports={"4789/udp": "VXLAN"}), "is held by the kernel: 'ip -d link show"),
     "name server": (
-        without(listeners=(ListeningProcess("udp", "0.0.0.0", 53, "named", 7),)),
-        "named (pid 7) listens on port 53",
+        without(listeners=(ListeningProcess("udp", "0.0.0.0", 253, "named", 7),)),
+        "named (pid 7) listens on port 253",
     ),
     "membership": (without(membership_error="node.msgpack is corrupt"), "node.msgpack is corrupt"),
     "daemon ended": (member(daemon_runs=False), "its daemon does not run: start it"),

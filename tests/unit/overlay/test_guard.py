@@ -58,13 +58,13 @@ def test_from_internal_networks_the_host_answers_names_only() -> None:
     assert set(table.sets["internal"].elements) == {'"pswb5000"'}
     assert table.chains["arrive"].rules[-1] == 'iifname "pswb*" ct state new iifname @internal jump names_only'
     names, rest = table.chains["names_only"].rules
-    assert names == "ip daddr 169.254.53.53 meta l4proto { tcp, udp } th dport 53 accept"
+    assert names == "ip daddr 169.254.53.53 meta l4proto { tcp, udp } th dport 253 accept"
     assert rest == "drop"
     # A container without egress bridge reaches the host only at its address on the network's bridge.
     forged, asked = table.chains["ask"].rules
-    assert forged.endswith("fib saddr . iif oif missing drop")
+    assert forged.endswith("th dport { 53, 253 } fib daddr type local fib saddr . iif oif missing drop")
     assert "iifname @internal fib daddr type local" in asked
-    assert asked.endswith("th dport 53 dnat to 169.254.53.53")
+    assert asked.endswith("th dport 53 dnat to 169.254.53.53:253")
     # Replies to clients of a port that such a task publishes may pass.
     assert table.chains["leave"].rules[-1] == "ct direction original iifname @internal drop"
 

@@ -24,7 +24,10 @@ from pyswarm.common.types import (
     Service,
     ServiceSpec,
     TaskSpec,
+    Volume,
 )
+from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.synchronous import Roles, Synchronous
 from pyswarm.manager.consensus.state.transaction import Transaction
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
@@ -32,6 +35,8 @@ from pyswarm.manager.resources.allocator.ingress import INGRESS, ensure_ingress,
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import FIRST_DYNAMIC, LAST_DYNAMIC, require_unpublished
 from pyswarm.manager.resources.allocator.subnets import choose_allocation
+from pyswarm.manager.volume_data.synchronous.records import free_resource
+from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
 
 INGRESS_NETWORK = Network(id="ing", spec=INGRESS, subnet="10.0.0.0/24", gateway="10.0.0.1", vni=4096)
@@ -103,9 +108,28 @@ def test_ports_that_pyswarm_uses_are_refused(
     view: LiveView, taken: int, protocol: str, what: str, mode: str
 ) -> None:
     text = refusal(view, service("web", port(taken, protocol=protocol, mode=mode)))
-    assert text == f"port '{taken}' is used by pyswarm itself ({what}, {protocol})"
+    assert text.startswith(f"port '{taken}' is used by pyswarm itself ({what}, {protocol}): ")
     other = "udp" if protocol == "tcp" else "tcp"
     store(view, service("web", port(taken, protocol=other, mode=mode)))
+
+
+@pytest.mark.parametrize("mode", ["ingress", "host"])
+@pytest.mark.parametrize("protocol", ["tcp", "udp"])
+def test_the_refusal_of_the_resolvers_port_suggests_a_free_port(view: LiveView, protocol: str, mode: str) -> None:
+    store(view, service("other", port(30000, protocol=protocol)))
+    ports = [port(number, protocol=protocol, mode=mode) for number in (53, 30001, 253, 30002)]
+    assert refusal(view, service("dns", *ports[:3])) == (
+        f"port '253' is used by pyswarm itself (the resolver, {protocol}): "
+        "choose another published port, such as 30002"
+    )
+    store(view, service("dns", *ports[:2], ports[3]))
+
+
+def test_a_standby_and_a_port_in_mode_host_never_get_the_same_number(view: LiveView) -> None:
+    view.volumes.put(Volume(id="data", replication=Replication(synchronous=Synchronous(roles=Roles(resource=0)))))
+    assert "(a synchronous standby, tcp)" in refusal(view, service("web", port(62000, mode="host")))
+    store(view, service("web", port(62000), port(62001, mode="host"), port(62002)))
+    assert free_resource(view, NodeReports()) == 2
 
 
 def test_a_port_can_be_published_by_one_service(view: LiveView) -> None:
@@ -208,10 +232,8 @@ def test_published_ports_do_not_conflict_with_those_of_managers(view: LiveView) 
             manager_status=ManagerStatus(addr="192.0.2.1:8080"),
         )
     )
-    assert refusal(view, service("web", port(8080))).endswith("'8080' is used by pyswarm itself (managers, tcp)")
-    assert refusal(view, service("web", port(8081))).endswith(
-        "'8081' is used by pyswarm itself (joining nodes, tcp)"
-    )
+    assert "'8080' is used by pyswarm itself (managers, tcp)" in refusal(view, service("web", port(8080)))
+    assert "'8081' is used by pyswarm itself (joining nodes, tcp)" in refusal(view, service("web", port(8081)))
     store(view, service("web", port(9000), port(9001, protocol="udp")))
     for free in (8998, 9001):
         require_unpublished(view, free)
