@@ -26,7 +26,7 @@ from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.shared.pacing import pause_for_many_tasks, rounds
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import LogLines, received
-from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
+from pyswarm.cli.tasks.progress.unplaced import unplaced_lines, warn_of_unplaced
 from pyswarm.cli.tasks.states import awaits_port, is_live, is_overdue, is_stopped
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
 from pyswarm.common.causes import TaskCause
@@ -167,7 +167,7 @@ class _DowntimeNotices:
 
 def wait_until_settled(client: Client, names: list[str]) -> list[str]:
     """Waits until each of the services ``names``, of whichever stack, is up, has failed or is stuck. Returns the
-    error lines for the services that have failed or are blocked.
+    error lines for the services that have failed or are blocked, and for replicas that find no node.
 
     Jobs are not waited for. Tasks that failed before the call do not count, unless the managers refuse to restart
     them. Raises Detached for Ctrl-C.
@@ -186,7 +186,13 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
             failed, blocked = health.in_phase(Phase.FAILED), health.in_phase(Phase.BLOCKED)
             if len(failed) + len(health.in_phase(Phase.UP)) == len(health.statuses) or health.is_stuck(now):
                 break
-        return _report(client, health, failed, "failed") + _report(client, health, blocked, "cannot start")
+        up = filter(None, map(snapshot.services.get, health.in_phase(Phase.UP)))
+        unplaced = unplaced_lines(task for service in up for task in snapshot.tasks_of(service))
+        return [
+            *_report(client, health, failed, "failed"),
+            *_report(client, health, blocked, "cannot start"),
+            *(f"Error: {line}" for line in unplaced),
+        ]
     except KeyboardInterrupt:
         display.say("The services go on starting. 'pyswarm status' shows them.")
         raise Detached from None
