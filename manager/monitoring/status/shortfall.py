@@ -3,8 +3,8 @@
 - A service that has had no ready task for ``OUTAGE_GRACE`` is down. A service that has lacked a replica for
   ``PROGRESS_GRACE``, and has gained no other replica in that time, lacks replicas. Both are errors.
 - Only the excuses in this module put the error off, and each excuse ends: a start within its terms, an old task
-  within its stop grace period, a wait for a service that has such an excuse, and a restart delay after an exit
-  with 0. So a cause that nobody has foreseen is an error too.
+  within its stop grace period, a wait for a service that has such an excuse, a wait of up to ``START_GRACE``
+  for a running job, and a restart delay after an exit with 0. So a cause that nobody has foreseen is an error too.
 - A replica needs no task if its service is stopped, or if it has finished: it has no ports or domains, has exited
   with 0, and is not to be restarted. Jobs are not judged here.
 
@@ -71,6 +71,8 @@ def shortfall_of(view: View, service: Service, counts: ServiceStatus, now: datet
     updating = Condition.UPDATING if rollback.is_active(service) else None
     if counts.running_tasks >= max(counts.desired_tasks, 1):
         return Shortfall(condition=updating) if updating else _NONE
+    if starting := _count_if_only_starting(view, service, counts, now):
+        return Shortfall(excused=starting, condition=updating or Condition.STARTING)
     gaps, resting = _gaps(view, service, counts, now)
     unexcused = [gap for gap in gaps if now > gap.excused_until]
     if counts.running_tasks:
@@ -121,6 +123,16 @@ def starts_until(task: Task) -> datetime:
     return max(task.created_at, min(status.timestamp, task.updated_at)) + START_GRACE + start_period
 
 
+def _count_if_only_starting(view: View, service: Service, counts: ServiceStatus, now: datetime) -> int:
+    """Returns how many replicas start within their terms if all other replicas are ready, and otherwise 0. This
+    quick test spares a closer look when a whole swarm starts.
+    """
+    wanted = [task for task in view.tasks.by_service(service.id) if task.is_wanted]
+    starting = sum(now <= starts_until(task) for task in wanted)
+    slots = {task.slot_key for task in wanted}
+    return starting if starting + counts.running_tasks == len(wanted) == len(slots) == counts.desired_tasks else 0
+
+
 def _gaps(view: View, service: Service, counts: ServiceStatus, now: datetime) -> tuple[list[Gap], list[Condition]]:
     """Returns the replicas that should have a ready task and have none, and the conditions of those that rest."""
     every = view.tasks.by_service(service.id)
@@ -131,7 +143,7 @@ def _gaps(view: View, service: Service, counts: ServiceStatus, now: datetime) ->
             by_slot[key].append(task)
     gaps: list[Gap] = []
     resting: list[Condition] = []
-    waits = _Waits(view, now)
+    waits = _Waits(view)
     for tasks in by_slot.values():
         tasks.sort(key=lambda task: task.created_at)
         newest = next((task for task in reversed(tasks) if task.is_wanted), tasks[-1])
@@ -147,7 +159,9 @@ def _gaps(view: View, service: Service, counts: ServiceStatus, now: datetime) ->
         stops = (_stops_until(view, task) for task in tasks if task is not newest)
         since = max(_lacking_since(view, newest, tasks), restart_at)
         is_first = not (newest.restarts or newest.replaces or any(map(_has_run, tasks)))
-        gaps.append(Gap(newest, since, max([waits.until(service, newest, is_first=is_first), *stops])))
+        # The store forgets the task that has run, so repeated updates must not renew the time for the first image.
+        first_at = since if is_first else None
+        gaps.append(Gap(newest, since, max([waits.until(service, newest, first_at), *stops])))
     taskless = max(counts.desired_tasks, 1) - counts.running_tasks - len(gaps) - len(resting)
     if taskless > 0:
         changed_at = max([service.updated_at, *(task.updated_at for task in every)])
@@ -215,17 +229,19 @@ def _unended(view: View, service: Service) -> Iterable[Task]:
 class _Waits:
     """Works out for how long tasks that are on their way are excused, following their waits for other services."""
 
-    def __init__(self, view: View, now: datetime) -> None:
-        self._view, self._now = view, now
+    def __init__(self, view: View) -> None:
+        self._view = view
         self._by_awaited: dict[tuple[str, bool], datetime] = {}
 
-    def until(self, service: Service, task: Task, *, is_first: bool) -> datetime:
-        """Returns until when a task that is not ready is excused. ``is_first`` says that it replaces no task."""
+    def until(self, service: Service, task: Task, first_at: datetime | None) -> datetime:
+        """Returns until when a task that is not ready is excused. ``first_at`` is when its replica got its first
+        task, or None if the replica has run before.
+        """
         if task.status.state.rank >= TaskState.RUNNING.rank:
             return EPOCH
         times = [starts_until(task), (_event_at(task, RELEASED) or EPOCH) + _STEP_TIME]
-        if is_first and task.is_placed:
-            times.append(task.created_at + FIRST_IMAGE_GRACE)
+        if first_at is not None and task.is_placed:
+            times.append(first_at + FIRST_IMAGE_GRACE)
         times += (self._awaited_until(other, must_end) for other, must_end in self._awaited(service, task))
         return max(times)
 
@@ -259,5 +275,7 @@ class _Waits:
         if not task.is_wanted or task.restarts > 1:
             return EPOCH
         if task.is_serving:
-            return self._now if must_end else task.status.running_since or EPOCH
-        return max(task.created_at + _STEP_TIME, self.until(service, task, is_first=not task.restarts))
+            running_since = task.status.running_since or task.created_at
+            return running_since + START_GRACE if must_end else running_since
+        first_at = None if task.restarts else task.created_at
+        return max(task.created_at + _STEP_TIME, self.until(service, task, first_at))

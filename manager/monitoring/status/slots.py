@@ -93,6 +93,8 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
     suspects = [task for task in tasks if task.job_iteration == run and _is_suspect(task, now)]
     if not suspects:
         return []
+    with_history = {task.slot_key for task in tasks if task.status.state.ended}
+    suspects = [task for task in suspects if not _starts_well(task, now) or task.slot_key in with_history]
     found = list(filter(None, (_trouble(view, service, task, now) for task in suspects)))
     # A stopping task still has its ports and reservations, which a new one may be waiting for.
     if found and any(is_stopping(view, task) for task in tasks):
@@ -151,6 +153,13 @@ def _is_suspect(task: Task, now: datetime) -> bool:
     if not task.is_serving:
         return task.is_wanted or has_given_up(task)
     return task.restarts > 1 and now - (task.status.running_since or now) < MAX_RECOVERY
+
+
+def _starts_well(task: Task, now: datetime) -> bool:
+    """Returns whether a task that is no restart has lately begun to start, and has nothing to report."""
+    status = task.status
+    is_plain = status.state is TaskState.STARTING and not status.causes and not task.restarts
+    return is_plain and now - task.created_at <= START_GRACE
 
 
 def _trouble(view: View, service: Service, task: Task, now: datetime) -> SlotTrouble | None:

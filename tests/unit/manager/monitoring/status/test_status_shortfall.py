@@ -21,7 +21,15 @@ from pyswarm.common.types import (
     UpdateStatus,
 )
 from pyswarm.common.types.failures import Failure
-from pyswarm.common.types.service import SECOND_NS, ReplicatedMode, ServiceMode, ServiceStop
+from pyswarm.common.types.service import (
+    SECOND_NS,
+    Dependency,
+    ReplicatedJob,
+    ReplicatedMode,
+    ServiceExtras,
+    ServiceMode,
+    ServiceStop,
+)
 from pyswarm.common.types.status import NodeCount, TaskCount
 from pyswarm.manager.monitoring.status.own_failures import NodeFailure
 from pyswarm.manager.tasks.orchestrator import actions
@@ -65,6 +73,29 @@ def test_tasks_that_replace_each_other_do_not_restart_the_time() -> None:
     between = task(WEB, ended, age_s=40, desired_state=TaskState.SHUTDOWN)
     assert not status_of(WEB, old(40), between, stuck(5)).healthy
     assert status_of(WEB, old(3000), stuck(5)).healthy, "the service was stopped in between"
+
+
+def test_updates_do_not_renew_the_time_for_a_first_image() -> None:
+    ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
+    earlier = [task(WEB, ended, age_s=age_s, desired_state=TaskState.SHUTDOWN) for age_s in (59, 61)]
+    assert [status_of(WEB, first, stuck(5)).healthy for first in earlier] == [True, False]
+
+
+@pytest.mark.parametrize(("ran_s", "is_healthy"), [(300, True), (330, False)])
+def test_a_job_that_does_not_end_excuses_a_waiting_service_for_five_minutes(ran_s: int, is_healthy: bool) -> None:
+    job, web = service("migrate"), service("web")
+    job = replace(job, spec=replace(job.spec, mode=ServiceMode(replicated_job=ReplicatedJob())))
+    extras = ServiceExtras(depends_on=(Dependency(service="migrate", condition="completed"),))
+    web = replace(web, spec=replace(web.spec, pyswarm=extras))
+    held = {"desired_state": TaskState.READY, "waiting_for": "waiting for migrate"}
+    waiting = task(web, TaskStatus(state=TaskState.READY), age_s=ran_s, **held)
+    status = status_of(job, running(job, age_s=ran_s), web, waiting)
+    assert [*titles(status)] == ([] if is_healthy else ["Service web waits for another service"])
+
+
+def test_a_starting_replica_does_not_excuse_another_replica() -> None:
+    status = status_of(scaled(2), replace(starting(WEB, age_s=100), slot=2), stuck(200))
+    assert [*titles(status)] == ["Service web has no running task"]
 
 
 def test_an_unknown_cause_comes_with_the_state_its_age_and_the_nodes_last_error() -> None:
