@@ -189,12 +189,17 @@ def _state(node: Node) -> str:
     )
 
 
-def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
-    held = [load.node for load in nodes if load.node.spec.availability is not NodeAvailability.ACTIVE]
+def _ready_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
+    # Activating a node that is not ready would have no effect.
+    held = [load.node for load in nodes if load.node.status.state is NodeState.READY]
     if held:
         activate = quoted_command("pyswarm node update --availability active", _ref(held[0], snapshot))
         return f"{activate} lets it take tasks again"
-    return "they take tasks again once the managers hear from them"
+    if engineless := [load for load in nodes if load.node.status.engineless]:
+        return _reported_error_hint(condition, engineless, snapshot)
+    if all(load.node.spec.availability is NodeAvailability.ACTIVE for load in nodes):
+        return "they take tasks again once the managers hear from them"
+    return "they take tasks again once the managers hear from them, unless they are drained or paused"
 
 
 def _reported_error_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:

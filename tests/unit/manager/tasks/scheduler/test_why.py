@@ -242,3 +242,10 @@ def test_the_obstacle_on_the_node_that_the_task_is_meant_for_comes_first() -> No
     )
     assert [rejection.filter for rejection in why.rejections] == ["disk", "constraints"]
     assert why.rejections[0].hint == "h3: disk not writable: read-only"
+
+
+def test_the_hint_for_a_node_that_is_not_ready_names_what_would_help() -> None:
+    engineless = replace(node("h1", engine_error="no engine"), status=NodeStatus(NodeState.DOWN, engineless=True))
+    assert ask(task(), engineless).rejections[0].hint == "h1: no engine"
+    off = node("h1", state="down", availability="drain")
+    assert ask(task(), off).rejections[0].hint.endswith("hear from them, unless they are drained or paused")
