@@ -19,7 +19,7 @@ from pyswarm.cli.deploy.storage.removal import external_volumes, own_volumes, re
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.messages import conclude
-from pyswarm.cli.shared.output import emit_lines, fail_with
+from pyswarm.cli.shared.output import emit_lines, fail_with, warn
 from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
@@ -60,10 +60,11 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         chosen = list(deployed_services(client, name, services).values())
         _leave_images(client, name, chosen)
         keep_images(client, name, chosen)
-        with awaiting_cleanup(client, name):
+        with awaiting_cleanup(client, name) as unremoved:
             stop_before_removal(client, name, [service["Spec"]["Name"] for service in chosen], timeout)
             fail_with(remove_services(client, chosen))
             wait_for_tasks(client, name, None, {service["ID"] for service in chosen})
+        fail_with(unremoved)
         return
     # This is refused now, before the services are gone.
     if volumes and swarm_if_admin(client) is None:
@@ -73,16 +74,16 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         return
     if not volumes:
         _leave_images(client, name, list(present.values()))
-        remove_project(client, name, timeout, keeps_images=True)
+        fail_with(remove_project(client, name, timeout, keeps_images=True))
         return
     declared = _project_if_readable()
     external = external_volumes(declared, present.values())
     # Data that comes back from the trash or from a backup must not meet a newer image.
-    remove_project(client, name, timeout, keeps_images=True)
+    unremoved = remove_project(client, name, timeout, keeps_images=True)
     client.delete(project_path(name, "deployments"))
     is_in_swarm = bool(present) or (move is not None and move.is_finished)
     warn_of_unlabelled(client, own_volumes(declared, present.values()))
-    fail_with(remove_volumes(client, name, external=external, is_in_swarm=is_in_swarm))
+    fail_with([*unremoved, *remove_volumes(client, name, external=external, is_in_swarm=is_in_swarm)])
     if present:
         conclude(f"Project {name} is removed.")
 
@@ -133,23 +134,26 @@ def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | N
     if volumes:
         raise CliError(f"the volumes of {name} are still those of Docker Compose: run 'down' without --volumes")
     project = current_project()
-    remove_project(client, name, timeout_s)
+    warn(None, remove_project(client, name, timeout_s))
     if home.error:
         raise CliError(f"{name} can return to Docker Compose once {home.hostname} answers: repeat this then")
     emit_lines([go_back(client, project, replace(move, containers=left), hosts)])
     return True
 
 
-def remove_project(client: Client, name: str, timeout_s: int | None = None, *, keeps_images: bool = False) -> None:
+def remove_project(
+    client: Client, name: str, timeout_s: int | None = None, *, keeps_images: bool = False
+) -> list[str]:
     """Stops a project's services in the reverse order of their dependencies, and removes its services, networks,
     secrets and configs. Its volumes stay, and so does what others still use. With ``keeps_images``, the next
-    ``up`` deploys the same images again.
+    ``up`` deploys the same images again. Returns an error message for each container that its host cannot remove.
     """
     from pyswarm.cli.commands.stack.cleanup import awaiting_cleanup
     from pyswarm.cli.deploy.planning.images import keep_images
 
     if keeps_images:
         keep_images(client, name, listed(client, "services", name))
-    with awaiting_cleanup(client, name):
+    with awaiting_cleanup(client, name) as unremoved:
         stop_before_removal(client, name, None, timeout_s)
         fail_with(remove_stack(client, name, wait=True, keep_used=True, keep_images=keeps_images))
+    return unremoved

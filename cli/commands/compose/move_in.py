@@ -242,7 +242,7 @@ class _Mover:
         try:
             emit(escaped(f"Going back to Docker Compose on {found.server.hostname}"))
             if any(listed(client, kind, self._name) for kind in ("services", "networks", "secrets", "configs")):
-                remove_project(client, self._name)
+                warn(None, remove_project(client, self._name))
             outcome = go_back(client, plan.project, found.move, found.hosts)
         except CliError as exc:
             reason = f": {exc}" if str(exc) else ""

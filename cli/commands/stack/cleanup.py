@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 _POLL_S = 0.1
 #: How long a host may take without removing anything.
 _PROGRESS_TIMEOUT_S = 20.0
+#: The same while a container is left, whose files may take long to delete. The node then reports the hang itself.
+_CONTAINER_TIMEOUT_S = 60.0
 _ANSWER_TIMEOUT_S = 10.0
 
 
@@ -42,17 +44,26 @@ class _Removed(NamedTuple):
     network_ids: Collection[str]
 
 
+class _Leftover(NamedTuple):
+    """Something that a host still has. ``phrase`` names it, and says what becomes of it."""
+
+    phrase: str
+    is_container: bool = False
+
+
 @contextmanager
-def awaiting_cleanup(client: Client, stack: str) -> Iterator[None]:
+def awaiting_cleanup(client: Client, stack: str) -> Iterator[list[str]]:
     """After the block, waits until the stack's hosts have no container, empty image volume or bridge of the
     services and networks that the block has removed.
 
-    Whatever stays causes a warning, as a network that is still in use does in Docker Compose. Only an admin's
-    command waits for containers and bridges, because other users may not ask a host's engine.
+    Yields a list that then gets an error message for each container that stays. A bridge or volume that stays
+    causes only a warning, as in Docker Compose, because others may use it. Only an admin's command waits for
+    containers and bridges, because other users may not ask a host's engine.
     """
     node_ids = {task.get("NodeID") for task in listed(client, "tasks", stack)}
     services, network_ids = _services(client, stack), _network_ids(client, stack)
-    yield
+    errors: list[str] = []
+    yield errors
     remaining = _services(client, stack)
     services = {service_id: name for service_id, name in services.items() if service_id not in remaining}
     removed = _Removed(stack, services, network_ids - _network_ids(client, stack))
@@ -63,7 +74,12 @@ def awaiting_cleanup(client: Client, stack: str) -> Iterator[None]:
         if node["ID"] in node_ids and node["Status"]["State"] == "ready":
             with closing(client.another(_ANSWER_TIMEOUT_S)) as impatient_client:
                 left = _wait_for_host(impatient_client, node["ID"], removed, is_admin=is_admin)
-            warn(None, [f"{node['Description']['Hostname']} still has {leftover}" for leftover in left])
+            for leftover in left:
+                message = f"{node['Description']['Hostname']} still has {leftover.phrase}"
+                if leftover.is_container:
+                    errors.append(message)
+                else:
+                    warn(None, [message])
 
 
 def _services(client: Client, stack: str) -> dict[str, str]:
@@ -74,9 +90,9 @@ def _network_ids(client: Client, stack: str) -> set[str]:
     return {network["Id"] for network in listed(client, "networks", stack)}
 
 
-def _wait_for_host(client: Client, node_id: str, removed: _Removed, *, is_admin: bool) -> list[str]:
-    """Waits until a host has cleaned up, or makes no more progress. Returns phrases for what stays."""
-    left: list[str] = []
+def _wait_for_host(client: Client, node_id: str, removed: _Removed, *, is_admin: bool) -> list[_Leftover]:
+    """Waits until a host has cleaned up, or makes no more progress. Returns what stays."""
+    left: list[_Leftover] = []
     progressed_s = time.monotonic()
     for _ in rounds(_POLL_S, math.inf):
         # The host removes volumes after their containers, so they are looked for in this order.
@@ -85,31 +101,32 @@ def _wait_for_host(client: Client, node_id: str, removed: _Removed, *, is_admin:
         if len(found) < len(left):
             progressed_s = time.monotonic()
         left = found
-        if not left or time.monotonic() - progressed_s >= _PROGRESS_TIMEOUT_S:
+        timeout_s = _CONTAINER_TIMEOUT_S if any(item.is_container for item in left) else _PROGRESS_TIMEOUT_S
+        if not left or time.monotonic() - progressed_s >= timeout_s:
             break
     return left
 
 
-def _engine_leftovers(engine: NodeEngine, removed: _Removed) -> list[str]:
-    """Returns a phrase for each container and bridge that an engine has of the removed services and networks."""
+def _engine_leftovers(engine: NodeEngine, removed: _Removed) -> list[_Leftover]:
+    """Returns the containers and bridges that an engine has of the removed services and networks."""
     left = []
     of_stack = json.dumps({"label": [f"{STACK_LABEL}={removed.stack}"]})
     try:
         for bridge in engine.get("/networks"):
             if cluster_network_of(bridge["Labels"] or {}) in removed.network_ids:
-                left.append(f"the network {bridge['Name']}, and removes it once no container uses it")
+                left.append(_Leftover(f"the network {bridge['Name']}, and removes it once no container uses it"))
         for container in engine.get("/containers/json", all="1", filters=of_stack):
             name, labels = container["Names"][0].lstrip("/"), container["Labels"]
             if task_of_container(name, labels) and labels.get(SERVICE_ID_LABEL) in removed.services:
-                left.append(f"the container {name}, and keeps trying to remove it")
+                left.append(_Leftover(f"the container {name}, and keeps trying to remove it", is_container=True))
     except CliError:
         # A host that does not answer must not hold up the removal.
         pass
     return left
 
 
-def _volume_leftovers(client: Client, node_id: str, removed: _Removed) -> list[str]:
-    """Returns a phrase for each volume that a host has made for the image of a removed service, and of which the
+def _volume_leftovers(client: Client, node_id: str, removed: _Removed) -> list[_Leftover]:
+    """Returns each volume that a host has made for the image of a removed service, and of which the
     managers have no record. They record such a volume once it has data.
     """
     filters = json.dumps({"label": [f"{STACK_LABEL}={removed.stack}", IMAGE_VOLUME_LABEL]})
@@ -122,5 +139,5 @@ def _volume_leftovers(client: Client, node_id: str, removed: _Removed) -> list[s
         mount = named_mount(volume["Name"], volume.get("Labels") or {})
         is_of_removed = mount is not None and mount.service_name in removed.services.values()
         if is_of_removed and "Settings" not in volume["Pyswarm"]:
-            left.append(f"the volume {volume['Name']}, which no service uses")
+            left.append(_Leftover(f"the volume {volume['Name']}, which no service uses"))
     return left

@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from pyswarm.cli.api.causes import task_causes
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import poll_until
 from pyswarm.cli.api.stack_objects import check_stack_name_not_empty, listed, remove, remove_services
 from pyswarm.cli.parsing.base import command, pass_client
-from pyswarm.cli.shared.output import fail_with
+from pyswarm.cli.shared.output import fail_with, note
 from pyswarm.cli.tasks.states import has_ended
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.labels import IMAGE_RECORD_LABEL
 from pyswarm.common.text import escaped
 
@@ -40,8 +42,9 @@ def rm(client: Client, stacks: tuple[str, ...], detach: bool | None) -> None:
         if detach is False:
             from pyswarm.cli.commands.stack.cleanup import awaiting_cleanup
 
-            with awaiting_cleanup(client, stack):
+            with awaiting_cleanup(client, stack) as unremoved:
                 errors += remove_stack(client, stack, wait=True)
+            errors += unremoved
         else:
             errors += remove_stack(client, stack, wait=False)
     fail_with(errors)
@@ -93,12 +96,20 @@ def _stop_timeout_s(services: list[Service]) -> float:
 
 def wait_for_tasks(client: Client, stack: str, timeout_s: float | None, service_ids: Collection[str] = ()) -> None:
     """Waits until the tasks of ``service_ids``, or of the whole stack, have ended. Tasks on nodes that are not
-    ready are ignored. Returns without an error after ``timeout_s``, unless that is None.
+    ready are ignored. Returns without an error after ``timeout_s``, unless that is None. Says once of each task
+    that its node is stuck on it.
     """
+    stuck_ids: set[str] = set()
 
     def have_ended() -> bool:
-        up = {node["ID"] for node in client.listed("nodes") if node["Status"]["State"] == "ready"}
+        up = {node["ID"]: node for node in client.listed("nodes") if node["Status"]["State"] == "ready"}
         tasks = [t for t in listed(client, "tasks", stack) if not service_ids or t["ServiceID"] in service_ids]
-        return not any(t.get("NodeID") in up and not has_ended(t) for t in tasks)
+        left = [task for task in tasks if task.get("NodeID") in up and not has_ended(task)]
+        for task in left:
+            if TaskCause.STEP_HANGS in task_causes(task) and task["ID"] not in stuck_ids:
+                stuck_ids.add(task["ID"])
+                host = up[task["NodeID"]]["Description"]["Hostname"]
+                note(escaped(f"Waiting for task {task['ID']} on {host}: {task['Status'].get('Err', '')}"))
+        return not left
 
     poll_until(have_ended, bool, _POLL_S, math.inf if timeout_s is None else timeout_s)

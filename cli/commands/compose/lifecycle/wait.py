@@ -16,7 +16,7 @@ from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, RemoteExit
-from pyswarm.cli.shared.output import emit_lines
+from pyswarm.cli.shared.output import emit_lines, fail_with
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.running import RunningTask
 from pyswarm.cli.tasks.states import exit_code_of, has_ended, has_process, is_stopped, slot_of
@@ -39,7 +39,7 @@ def wait(client: Client, services: tuple[str, ...], down_project: bool) -> None:
     if not exits.codes:
         raise CliError(f'no containers for project "{found.project}"')
     if down_project:
-        remove_project(client, found.project, keeps_images=True)
+        fail_with(remove_project(client, found.project, keeps_images=True))
     if failed := list(filter(None, exits.codes.values())):
         raise RemoteExit(failed[-1])
 

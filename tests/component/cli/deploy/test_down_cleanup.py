@@ -8,10 +8,12 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.labels import (
     IMAGE_VOLUME_LABEL,
     NETWORK_LABEL,
@@ -119,3 +121,33 @@ def test_a_removal_ends_once_the_containers_and_empty_volumes_are_gone(
     # A simulated client pauses for half of the time that it has waited.
     assert 1 <= (time.monotonic() - began_s) / max(container_s, volume_s) <= 1.5
     assert "still has" not in outcome.output
+
+
+@pytest.mark.parametrize(
+    "command", ["compose down", "compose down -v", "compose down web", "stack rm --detach=false app"]
+)
+def test_a_removal_fails_if_a_container_stays(world: World, command: str) -> None:
+    service_id = world.store.view.services.find("app_web").id
+    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: "app_web.1.t", SERVICE_ID_LABEL: service_id}
+    request = Client.request
+
+    def with_container(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if path.endswith("/engine/containers/json"):
+            return [{"Names": ["/app_web.1.t"], "Labels": labels}]
+        return [] if path.endswith("/engine/networks") else request(client, method, path, *args, **kwargs)
+
+    with mock.patch.object(Client, "request", with_container):
+        outcome = world.pyswarm(*command.split())
+    assert not outcome.is_ok
+    assert "still has the container app_web.1.t, and keeps trying to remove it" in outcome.output
+    assert "is removed" not in outcome.output
+
+
+def test_a_removal_says_why_a_task_does_not_end(world: World) -> None:
+    (task,) = world.store.view.tasks.values()
+    stuck = replace(task, status=task.status.with_error("no exit event", TaskCause.STEP_HANGS))
+    world.run(world.store.update(lambda tx: tx.update(stuck)))
+    for host in world.hosts:
+        host.stop_s = 30
+    outcome = world.pyswarm("compose", "down", "web")
+    assert (outcome.is_ok, outcome.output.count(": no exit event")) == (True, 1), outcome.output
