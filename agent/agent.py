@@ -40,7 +40,7 @@ from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.agent.secrets.files import FOLDER, MemoryDirectories, TaskFiles
 from pyswarm.agent.secrets.tmpfs import TmpfsDirectories
 from pyswarm.agent.tasks.binds import path_states
-from pyswarm.agent.tasks.db import TaskDB, TaskJournal
+from pyswarm.agent.tasks.db import WRITE_LIMIT_S, TaskDB, TaskJournal, hanging_write_error
 from pyswarm.agent.tasks.move_images import provide_images
 from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.worker import Worker
@@ -79,8 +79,9 @@ from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.node_proof import NodeProof
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.data_dirs import daemon_dirs
+from pyswarm.common.system.durable import hanging_writes
 from pyswarm.common.types import NodeDescription, TaskStatus
-from pyswarm.common.types.failures import Failure
+from pyswarm.common.types.failures import MAX_FAILURES, Failure
 from pyswarm.common.types.saved_logs import DEFAULT_SAVED_LOGS_S
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto import queries
@@ -121,7 +122,8 @@ class Agent:
     returns the version of the etcd that is installed on this host, or an empty string. ``proofs`` are signed
     statements by which the host can prove under which node IDs it was in this swarm before it left and joined
     again. ``is_saturated`` returns whether the host has no processor time to spare, and ``failures`` returns what
-    fails in pyswarm's processes on this host.
+    fails in pyswarm's processes on this host. ``own_data`` is the folder with all of the host's own data, and is
+    ``data_dir`` by default.
     """
 
     def __init__(
@@ -152,6 +154,7 @@ class Agent:
         has_daily_backup: Callable[[], bool] = lambda: False,
         engine_timeout_s: float = ENGINE_TIMEOUT_S,
         folders: MemoryDirectories | None = None,
+        own_data: Path | None = None,
     ) -> None:
         self._identity = identity
         self._credentials = credentials_in(identity)
@@ -161,6 +164,7 @@ class Agent:
         self._on_removed = on_removed
         self._on_conflict = on_conflict
         self._failures = failures
+        self._own_data = own_data or Path(data_dir)
         self._clock = clock
         self._metrics = AgentMetrics(collectors)
         if isinstance(engine, DockerEngine):
@@ -594,7 +598,10 @@ class Agent:
         if not self._can_filter:
             description = without_filter(description)
         engine_error = description.engine_error or self.disk_error
-        is_about_disk = bool(self.disk_error) and not description.engine_error
+        is_about_disk = bool(engine_error) and not description.engine_error
+        failures = self._failures()
+        if (removal := self._worker.hanging_removal) is not None:
+            failures = (*failures, removal)
         return msgspec.structs.replace(
             description,
             engine_error=engine_error,
@@ -604,7 +611,7 @@ class Agent:
             wireguard_key=self._wireguard_key,
             wireguard_error=self._wireguard_error,
             proxy_error=self.proxy_error,
-            failures=self._failures(),
+            failures=failures[:MAX_FAILURES],
         )
 
     def set_wireguard(self, key: str, error: str) -> None:
@@ -626,9 +633,11 @@ class Agent:
 
     @property
     def disk_error(self) -> str:
-        """The reason why this node cannot write its task database, and therefore starts no tasks; empty if it
-        can.
-        """
+        """The reason why this node cannot write its own data, and therefore gets no new tasks; empty if it can."""
+        for path in hanging_writes(WRITE_LIMIT_S):
+            # One volume may hang by itself, as while it waits for its synchronous standby.
+            if path.is_relative_to(self._own_data) and not path.is_relative_to(self._volumes.store.directory):
+                return self._journal.error or hanging_write_error(path)
         return self._journal.error
 
     @property

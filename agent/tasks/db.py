@@ -260,6 +260,11 @@ def _apply(connection: sqlite3.Connection, change: Change) -> None:
             connection.execute("DELETE FROM networks WHERE id = ?", (network_id,))
 
 
+def hanging_write_error(path: Path) -> str:
+    """Returns the error that a node reports while a write to ``path`` takes longer than ``WRITE_LIMIT_S``."""
+    return disk_error(f"a write to {path} has hung for over {WRITE_LIMIT_S:g} s")
+
+
 class TaskJournal:
     """Queues changes to the task database from the event loop, and writes them in order and in batches in its own
     thread. A failed write is retried, and a write that hangs counts as failing until it returns.
@@ -347,7 +352,7 @@ class TaskJournal:
         try:
             await asyncio.wait([writing], timeout=WRITE_LIMIT_S)
             if not writing.done():
-                await self._report(disk_error(f"a write to {self._db.path} has hung for over {WRITE_LIMIT_S:g} s"))
+                await self._report(hanging_write_error(self._db.path))
             await writing
         finally:
             writing.cancel()

@@ -214,6 +214,11 @@ class TaskManager(TaskDriver):
             log.warning("task waits", task=self.task.id, state=self.state.value, reason=reason)
         await self._steps.unless_ended(self._back_off())
 
+    @property
+    def hang(self) -> str:
+        """What the task's present step waits for if that step hangs, and otherwise an empty text."""
+        return self._timer.hang
+
     def _hang_changed(self) -> None:
         if self._timer.hang:
             log.warning("a step of a task hangs", task=self.task.id, reason=self._timer.hang)

@@ -42,10 +42,11 @@ from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, Containment
+from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, MAX_ERROR_CHARS, Containment
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.text import one_line
 from pyswarm.common.types import Config, Finding, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
-from pyswarm.common.types.failures import FailedObject
+from pyswarm.common.types.failures import REMOVAL_PART, FailedObject, Failure
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
 
 log = get_logger("agent")
@@ -137,6 +138,17 @@ class Worker:
     def statuses(self) -> dict[str, TaskStatus]:
         """The last observed status of each task."""
         return {task_id: manager.record.status for task_id, manager in self._managers.items()}
+
+    @property
+    def hanging_removal(self) -> Failure | None:
+        """The failure to report for the first ended task whose removal hangs, or None if there is no such task."""
+        for manager in self._managers.values():
+            if isinstance(manager, TaskManager) and manager.hang and manager.state.ended:
+                detail = one_line(f"{manager.task.name}: {manager.hang}", MAX_ERROR_CHARS)
+                error = "an ended task cannot be removed"
+                since = manager.record.status.timestamp
+                return Failure(process="daemon", part=REMOVAL_PART, error=error, detail=detail, since=since)
+        return None
 
     @property
     def observed_tasks(self) -> dict[str, tuple[Task, TaskStatus]]:

@@ -1,9 +1,11 @@
-"""Writes small files atomically and durably."""
+"""Writes small files atomically and durably, and tells which of these writes hang."""
 
 import ctypes
 import os
 import shutil
-from contextlib import suppress
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -17,6 +19,8 @@ from pyswarm.common.system import strict_path
 T = TypeVar("T")
 
 _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
+#: The path and the start of each write that is under way in any thread, the oldest first.
+_under_way: dict[object, tuple[Path, float]] = {}
 
 
 def read_struct(path: Path, of: type[T], remedy: str) -> T | None:
@@ -40,11 +44,12 @@ def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
     """
     temporary = path.with_name(path.name + ".new")
     try:
-        with open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
+        with _timed(path), open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        temporary.rename(path)
+        with _timed(path):
+            temporary.rename(path)
     except OSError:
         # The partial file would take the room that a full disk lacks.
         with suppress(OSError):
@@ -72,7 +77,8 @@ def make_directory_durably(path: Path) -> None:
 
 def rename_durably(source: Path, target: Path) -> None:
     """Renames a file or directory, so that a crash does not undo it."""
-    source.rename(target)
+    with _timed(target):
+        source.rename(target)
     sync_folder(target.parent)
     sync_folder(source.parent)
 
@@ -89,7 +95,8 @@ def exchange_durably(first: Path, second: Path) -> None:
 
 def remove_durably(path: Path) -> None:
     """Removes a file, if it exists, so that a crash does not bring it back."""
-    path.unlink(missing_ok=True)
+    with _timed(path):
+        path.unlink(missing_ok=True)
     sync_folder(path.parent)
 
 
@@ -104,6 +111,22 @@ def sync_folder(path: Path) -> None:
     """Writes a directory's entries and attributes to its disk."""
     folder = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(folder)
+        with _timed(path):
+            os.fsync(folder)
     finally:
         os.close(folder)
+
+
+def hanging_writes(limit_s: float) -> list[Path]:
+    """Returns the paths of this process's writes that have been under way for over ``limit_s``."""
+    return [path for path, began_s in _under_way.copy().values() if time.monotonic() - began_s > limit_s]
+
+
+@contextmanager
+def _timed(path: Path) -> Iterator[None]:
+    key = object()
+    _under_way[key] = path, time.monotonic()
+    try:
+        yield
+    finally:
+        del _under_way[key]

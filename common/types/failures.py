@@ -10,6 +10,9 @@ from pyswarm.common.types.base import EPOCH, Object
 MAX_FAILURES = 16
 #: The time within which the crashes of a process are counted.
 CRASH_WINDOW_S = 600.0
+#: The part under which a node reports that it cannot remove the container of an ended task. The task's status
+#: cannot say that, because it is final, and the managers may have forgotten the task.
+REMOVAL_PART = "agent.task-removal"
 
 
 class FailureKind(StrEnum):

@@ -110,6 +110,7 @@ class MemberServices:
             overlay=self.overlay,
             volumes=VolumeStore(settings.volumes_for(folders.data), clock, settings.volume_floor_bytes),
             data_dir=str(folders.agent),
+            own_data=folders.data,
             run_dir=str(folders.run),
             swarm_socket=str(folders.containers_socket),
             clock=clock,

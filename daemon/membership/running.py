@@ -3,6 +3,7 @@ manager process and the certificate's renewal.
 """
 
 import asyncio
+import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -21,6 +22,7 @@ from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.metric_labels import PublicLabel
 from pyswarm.common.runtime.metrics import CurrentMetrics
+from pyswarm.common.runtime.threads import ThreadPool
 from pyswarm.common.security.roots import root_ids, roots_in
 from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
 from pyswarm.common.system import strict_path
@@ -80,6 +82,10 @@ class RunningMembership:
         self._on_role = on_role
         self._on_conflict = on_conflict
         self._membership: Membership | None = None
+        #: The list of managers is saved in a thread, because a disk that hangs must not stop the heartbeats. The
+        #: lock keeps that thread from saving a membership that has been replaced or deleted.
+        self._saver = ThreadPool(max_workers=1, thread_name_prefix="membership")
+        self._saving = threading.Lock()
         self._member: MemberServices | None = None
         self._manager: Child | None = None
         self._renewal: CertificateRenewal | None = None
@@ -208,8 +214,9 @@ class RunningMembership:
         """Saves ``membership`` to disk and makes it this node's membership, without restarting anything. After an
         OSError the node goes on with its former membership.
         """
-        save_membership(self._folders, membership)
-        self._membership = membership
+        with self._saving:
+            save_membership(self._folders, membership)
+            self._membership = membership
 
     def resume(self, membership: Membership) -> None:
         """Makes ``membership`` this node's membership without saving it, because the disk already has it or cannot
@@ -357,7 +364,8 @@ class RunningMembership:
         """Deletes this node's membership, certificates and cluster data, from memory and from disk. The node's
         components must be stopped first.
         """
-        self._membership = None
+        with self._saving:
+            self._membership = None
         self.error = self._role_error = self._join_error = ""
         self.is_removed = self.is_locked = False
         self._folders.forget_membership()
@@ -500,7 +508,15 @@ class RunningMembership:
             return
         self._membership = msgspec.structs.replace(membership, managers=tuple(managers))
         try:
-            save_membership(self._folders, self._membership)
+            self._saver.submit(self._save_managers)
+        except RuntimeError as exc:
+            log.warning("cannot save the list of managers", reason=str(exc))
+
+    def _save_managers(self) -> None:
+        try:
+            with self._saving:
+                if (membership := self._membership) is not None:
+                    save_membership(self._folders, membership)
         except OSError as exc:
             # The list is still in memory, and a full disk is no reason to give up the session that brought it.
             log.warning("cannot save the list of managers", reason=exc.strerror)

@@ -28,6 +28,7 @@ class Check(Enum):
     LEADER = "leader", LEADER_PROBLEM_ID
     NODES = "nodes", "node/"
     HANGING_STEPS = "hanging-steps", "node/"
+    HANGING_REMOVALS = "hanging-removals", "node/"
     NETWORKS = "networks", "network/"
     TUNNELS = "tunnels", "network/"
     FIREWALLS = "firewalls", "network/"

@@ -51,9 +51,9 @@ def as_error_if_lasting(
 
 def last_known(node: Node, problem: Problem) -> Problem:
     """Returns a problem that the node has reported, as it is to be shown now. While the node is away, it is a
-    warning without commands, because they would need the node.
+    warning that affects no service, and has no commands, because they would need the node.
     """
     if not node.status.is_away:
         return problem
     remedy = f"This is what {node.display_name} last reported. Once the node is back, the status shows a remedy."
-    return replace(problem, severity=Severity.WARNING, remedy=remedy, last_resort="", commands=())
+    return replace(problem, severity=Severity.WARNING, remedy=remedy, last_resort="", commands=(), affected=())

@@ -241,9 +241,12 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
     """
     description, name = node.description, node.display_name
     yield from (last_known(node, problem) for problem in _disk_problems(node, usage))
+    doctor = f"Run 'pyswarm doctor' on {name}."
+    if description.proxy_error:
+        title, cause = f"The HTTPS proxy does not work on {name}", sentence(description.proxy_error)
+        yield last_known(node, _problem(node, "/proxy", title, cause, doctor, severity=Severity.WARNING))
     if node.status.state is not NodeState.READY:
         return
-    doctor = f"Run 'pyswarm doctor' on {name}."
     found: list[tuple[str, str, str, str]] = []
     if description.role_error:
         title = f"Node {name} does not work as a {node.spec.role.value}"
@@ -258,10 +261,6 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         cause = "Until the reboot has finished, the node gets no DNS records, and may stay drained."
         remedy = f"If {quoted_command('pyswarm node reboot', name)} no longer runs, run it again."
         found.append(("reboot", f"Node {name} is being rebooted", cause, remedy))
-    if description.proxy_error:
-        found.append(
-            ("proxy", f"The HTTPS proxy does not work on {name}", sentence(description.proxy_error), doctor)
-        )
     for aspect, title, cause, remedy in found:
         yield _problem(node, f"/{aspect}", title, cause, remedy, severity=Severity.WARNING)
 

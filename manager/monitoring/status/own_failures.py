@@ -15,10 +15,11 @@ from typing import NamedTuple
 
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Node, NodeState, Service, Volume
-from pyswarm.common.types.failures import CRASH_WINDOW_S, Failure, FailureKind
+from pyswarm.common.types import Node, Service, Volume
+from pyswarm.common.types.failures import CRASH_WINDOW_S, REMOVAL_PART, Failure, FailureKind
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.missing_nodes import last_known
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.resources.domains.protection import has_name_among
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -39,13 +40,12 @@ class NodeFailure(NamedTuple):
 
 
 def failures_in(view: View, node_id: str, own: Iterable[Failure]) -> list[NodeFailure]:
-    """Returns the failures that the nodes have reported, except for nodes that are away. ``own`` are the failing
+    """Returns the failures that the nodes have last reported, also if they are away. ``own`` are the failing
     parts of the manager of ``node_id``, which asks. They replace the report on that manager, as they are newer.
     """
     found = []
     for node in view.nodes.values():
-        is_heard = node.status.state is NodeState.READY or node.status.engineless
-        reported = node.description.failures if is_heard else ()
+        reported = node.description.failures
         if node.id == node_id:
             others = (f for f in reported if (f.process, f.kind) != ("manager", FailureKind.PART))
             reported = (*others, *own)
@@ -58,14 +58,14 @@ def own_failure_problems(view: View, failures: Iterable[NodeFailure], *, is_limi
     by_part: dict[tuple[str, str, str], list[NodeFailure]] = {}
     for found in failures:
         node, failure = found
-        if not failure.is_lasting or failure.part == CHECKS_PART:
+        if not failure.is_lasting or failure.part in (CHECKS_PART, REMOVAL_PART):
             continue
         if failure.kind is not FailureKind.PART:
-            yield _process_problem(node, failure, "" if is_limited else failure.error)
+            yield last_known(node, _process_problem(node, failure, "" if is_limited else failure.error))
         elif not (is_limited and failure.object_id) or _object_name(view, found):
             by_part.setdefault((node.id, failure.process, failure.part), []).append(found)
     for of_part in by_part.values():
-        yield _part_problem(view, of_part, is_limited=is_limited)
+        yield last_known(of_part[0].node, _part_problem(view, of_part, is_limited=is_limited))
 
 
 def failure_notes(view: View, service: Service, failures: Iterable[NodeFailure], *, is_limited: bool) -> list[str]:
@@ -73,7 +73,7 @@ def failure_notes(view: View, service: Service, failures: Iterable[NodeFailure],
     nodes_by_error: dict[tuple[str, str], list[str]] = {}
     for found in failures:
         node, failure = found
-        if service.id in _service_ids(view, found):
+        if not node.status.is_away and service.id in _service_ids(view, found):
             error = failure.error if is_limited else ": ".join(filter(None, (failure.error, failure.detail)))
             nodes_by_error.setdefault((failure.part, error), []).append(node.display_name)
     return [

@@ -66,7 +66,7 @@ from pyswarm.manager.monitoring.status.damage import damage_problems, history_pr
 from pyswarm.manager.monitoring.status.domains import certificate_problems, request_problems
 from pyswarm.manager.monitoring.status.drills import drill_problems
 from pyswarm.manager.monitoring.status.elections import repeated_elections
-from pyswarm.manager.monitoring.status.hanging_steps import hanging_steps
+from pyswarm.manager.monitoring.status.hanging_steps import hanging_removals, hanging_steps
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.ignored_limits import ignored_limits
 from pyswarm.manager.monitoring.status.missing_images import missing_images
@@ -156,8 +156,10 @@ class StatusFacts:
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
     path_reports: PathReports = field(default_factory=dict)
-    #: The last answers about the paths with unsent data, also of nodes that are away.
+    #: The last answers about the paths with unsent data, and about the recorded paths, also of nodes that are
+    #: away.
     unsent_paths: PathReports = field(default_factory=dict)
+    recorded_paths: PathReports = field(default_factory=dict)
     #: Whether each service's domains are available to visitors, by the service's ID.
     availability: Mapping[str, Availability] = field(default_factory=dict)
     #: Why the keeper of each node's volumes cannot start, by node ID.
@@ -244,7 +246,9 @@ def _checks_with_leader(view: View, facts: StatusFacts) -> _Checklist:
         Check.NOTIFICATIONS: lambda: delivery_problems(view),
         Check.DAMAGED_BACKUPS: lambda: damage_problems(view),
         Check.DRILLS: lambda: drill_problems(view),
-        Check.UNRESTORABLE_PATHS: lambda: unrestorable_problems(view, facts.path_reports),
+        Check.UNRESTORABLE_PATHS: lambda: unrestorable_problems(
+            view, {**facts.recorded_paths, **facts.path_reports}
+        ),
         Check.ZONES: lambda: zone_problems(view),
         Check.LOST_HISTORY: lambda: history_problems(view, facts.now),
         Check.UNSENT_DATA: lambda: unsent_problems(
@@ -380,6 +384,7 @@ class _RootCauses:
             Check.LEADER: lambda: self._leader_problems(facts),
             Check.NODES: lambda: self._node_problems(facts),
             Check.HANGING_STEPS: self._hanging_step_problems,
+            Check.HANGING_REMOVALS: lambda: () if facts.is_limited else hanging_removals(facts.failures),
             Check.NETWORKS: lambda: self._network_problems(host_network_problems(view, facts.host_networks)),
             Check.TUNNELS: lambda: self._network_problems(tunnel_problems(view, facts.failed_paths)),
             Check.SYNCHRONOUS_STANDBYS: lambda: self._synchronous_problems(facts),

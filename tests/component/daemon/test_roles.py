@@ -1,6 +1,8 @@
 """A node is promoted, demoted, unlocked or made the only manager, and steps fail on the way."""
 
 import asyncio
+import os
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -10,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
+from support.agents import until
 from support.managers import eventually
 from support.pki import Pki
 from support.virtual_clock import VirtualClock
@@ -400,3 +403,27 @@ async def test_the_gateway_is_told_that_the_volumes_of_tasks_are_unavailable_whi
             await changes.stop()
             await server.stop(grace=None)
             await engine.close()
+
+
+async def test_a_disk_that_hangs_does_not_hold_up_a_new_list_of_managers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folders = Folders(str(tmp_path / "data"), str(tmp_path / "run"))
+    folders.create()
+    current = RunningMembership(
+        folders=folders,
+        engine=Mock(),
+        settings=HostSettings(),
+        lock=ManagerLock(folders),
+        clock=VirtualClock(),
+        collectors=CollectorRegistry(),
+        on_role=lambda _role: None,
+        failures=Mock(),
+    )
+    current.adopt(WORKER)
+    thawed = threading.Event()
+    monkeypatch.setattr(os, "fsync", lambda _fd: thawed.wait(10))
+    current._managers_changed(["192.0.2.9:2377"])
+    assert load_membership(folders) == WORKER != current.membership
+    thawed.set()
+    await until(lambda: load_membership(folders) == current.membership, "the list is saved")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.common.system.durable import write_durably
+from pyswarm.common.system.durable import hanging_writes, write_durably
 from pyswarm.daemon.state import Folders
 
 
@@ -28,3 +28,11 @@ def test_a_node_that_leaves_flushes_the_removal_of_its_membership_and_then_of_it
     monkeypatch.setattr(os, "fsync", lambda fd: flushed.append(os.listdir(fd)))
     folders.forget_membership()
     assert (flushed[0], flushed[-1]) == (["manager"], [])
+
+
+def test_a_write_that_hangs_is_listed_until_it_returns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen: list[list[Path]] = []
+    monkeypatch.setattr(os, "fsync", lambda _fd: seen.extend([hanging_writes(-1), hanging_writes(60)]))
+    write_durably(tmp_path / "file", b"")
+    assert seen == [[tmp_path / "file"], [], [tmp_path], []]
+    assert not hanging_writes(-1)

@@ -71,6 +71,22 @@ async def test_a_call_that_does_not_return_is_reported_until_it_does(
         assert not reported(node, task).err
 
 
+async def test_a_removal_that_hangs_is_reported_by_the_node(tmp_path: Path) -> None:
+    task, engine = a_task(NODE), StuckEngine("remove")
+    async with bench(tmp_path, engine, assigned=[task]) as node:
+        await node.reaches(task, S.RUNNING)
+        await node.worker.complete([])
+        await until(lambda: engine.count("remove") > 0, "the engine is called")
+        await node.clock.advance(START_LIMIT_S + 1)
+        failure = node.worker.hanging_removal
+        assert failure is not None
+        assert (
+            failure.detail == f"{task.name}: it has waited over 60 s for its container and volumes to be removed"
+        )
+        engine.freed.set()
+        await until(lambda: node.worker.hanging_removal is None, "the task is removed")
+
+
 async def test_a_long_pull_does_not_count(tmp_path: Path) -> None:
     task, engine = a_task(NODE), StuckEngine("image")
     async with bench(tmp_path, engine, assigned=[task]) as node:

@@ -5,6 +5,8 @@ from support.status_world import NOW, node, running, service, status_of, task, t
 
 from pyswarm.common.causes import NodeCause, TaskCause
 from pyswarm.common.types import Task, TaskState, TaskStatus
+from pyswarm.common.types.failures import REMOVAL_PART, Failure
+from pyswarm.manager.monitoring.status.own_failures import NodeFailure
 from pyswarm.manager.tasks.orchestrator.why import why_slot
 
 WEB = service("web")
@@ -41,3 +43,11 @@ def test_an_unwritable_disk_is_the_one_cause_and_docker_is_not_blamed() -> None:
     (problem,) = status_of(node("h1", **UNWRITABLE), WEB, unkillable(), running(WEB, age_s=600, on="h2")).problems
     assert (problem.title, problem.detail) == ("The disk of node h1 is not writable", UNWRITABLE["engine_error"])
     assert "docker" not in problem.remedy.lower()
+
+
+def test_a_removal_that_hangs_is_a_warning_for_users_who_see_all_stacks() -> None:
+    failures = [NodeFailure(node("h1"), Failure(part=REMOVAL_PART, detail="web.1: device or resource busy"))]
+    status = status_of(failures=failures)
+    assert (status.healthy, titles(status)) == (True, {"Node h1 cannot remove an ended task": ()})
+    assert status.problems[0].detail == "web.1: device or resource busy"
+    assert not status_of(failures=failures, is_limited=True).problems

@@ -53,9 +53,16 @@ def test_crashes_are_a_warning_and_a_stopped_manager_is_an_error() -> None:
     assert "4 times in 10 minutes" in problems[1].cause
 
 
-def test_the_last_report_of_a_node_that_is_down_is_ignored() -> None:
-    status = status_with(node("h2", is_down=True, failures=(part(),)))
-    assert [problem.id for problem in status.problems] == ["node/h2"]
+def test_the_last_report_of_a_node_that_is_down_stays_as_warnings() -> None:
+    failures = (part(object_kind="service", object_id="web"), Failure(FailureKind.CRASHES, "daemon", crashes=3))
+    status = status_with(node("h2", is_down=True, failures=failures, proxy_error="port 443 is in use"))
+    down, *kept = status.problems
+    assert down.id == "node/h2"
+    assert sorted(problem.id.split("/")[2] for problem in kept) == ["crashes", "failure", "proxy"]
+    assert {(problem.severity, problem.commands, problem.affected) for problem in kept} == {
+        (Severity.WARNING, (), ())
+    }
+    assert status.summary.services.healthy == 2
 
 
 def test_the_leader_knows_its_own_failures_better_than_its_node_reports_them() -> None:
