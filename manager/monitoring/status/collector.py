@@ -35,6 +35,7 @@ from pyswarm.manager.monitoring.status.own_failures import CHECKS_PART, NodeFail
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
+from pyswarm.manager.monitoring.status.unrestorable import recorded_path_reports
 from pyswarm.manager.monitoring.status.unsent import unsent_path_reports
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
@@ -129,6 +130,7 @@ class StatusCollector:
         self._last_usage: Mapping[str, NodeUsage] = {}
         self._last_offsets_s: Mapping[str, float] = {}
         self._unsent_paths: PathReports = {}
+        self._recorded_paths: PathReports = {}
 
     async def run(self, record: Callable[[SwarmStatus], Awaitable[None]] | None = None) -> None:
         """Asks the nodes and computes the status at regular intervals while this manager leads, until
@@ -153,6 +155,7 @@ class StatusCollector:
                     self.domains.forget()
                     self._first_seen, self._promotions = {}, {}
                     self._last_usage, self._last_offsets_s, self._unsent_paths = {}, {}, {}
+                    self._recorded_paths = {}
         finally:
             await self.tails.stop()
 
@@ -262,6 +265,8 @@ class StatusCollector:
         path_reports = self.losses.facts().path_infos if no_leader is None else {}
         with checks.running(Check.UNSENT_DATA):
             self._unsent_paths = unsent_path_reports(self._store.view, path_reports, self._unsent_paths)
+        with checks.running(Check.UNRESTORABLE_PATHS):
+            self._recorded_paths = recorded_path_reports(self._store.view, path_reports, self._recorded_paths)
         facts = StatusFacts(
             now,
             services,
@@ -288,6 +293,7 @@ class StatusCollector:
             clock_offsets_s=self._last_offsets_s,
             path_reports=path_reports,
             unsent_paths=self._unsent_paths,
+            recorded_paths=self._recorded_paths,
             availability=self.domains.availability,
             # The engine's error may name the volumes of any stack.
             keeper_faults=observer.keeper_faults if view is self._store.view else {},

@@ -96,6 +96,15 @@ def test_only_adopt_accepts_a_new_target(user: User, is_linked: bool) -> None:
     assert user.started_on[-1] == (1,)
 
 
+def test_the_warning_stays_while_the_node_is_away(user: User) -> None:
+    host = deployed(user)
+    host.links[DATA] = "/srv/planted"
+    assert CANNOT in status(user)
+    user.world.run(user.world.lose(host))
+    user.world.wait(200)
+    assert CANNOT in status(user)
+
+
 def test_a_link_to_a_path_that_is_left_out_is_never_accepted(user: User) -> None:
     host = deployed(user, is_linked=True)
     host.links[DATA] = "/etc/cron.d"
