@@ -17,6 +17,14 @@ class LossOutcome(StrEnum):
     BLOCKED = "blocked"
 
 
+class DrainEffect(StrEnum):
+    """What a drain of a host, without ``--move-data``, does to a service until the host is active again."""
+
+    NONE = "none"
+    FEWER_TASKS = "fewer-tasks"
+    DOWN = "down"
+
+
 class LossObstacle(Object, frozen=True, omit_defaults=False):
     """Why something cannot continue after the loss of a host, and what to change. Both are phrases without a full
     stop.
@@ -110,6 +118,8 @@ class ServicePlan(Object, frozen=True, omit_defaults=False):
     text: str = ""
     #: The service's project or stack. Set in replies only.
     project: str = ""
+    #: None if a manager of the previous release has made the plan.
+    if_drained: DrainEffect | None = None
 
 
 class HostLossPlan(Object, frozen=True, omit_defaults=False):

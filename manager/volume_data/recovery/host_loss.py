@@ -15,6 +15,8 @@ The rules:
   runs on other hosts goes on with fewer tasks.
 - Global services, and services with ``--volume-placement free``, do not take their data along.
 - If the loss costs the managers' quorum, nothing moves. Only the tasks on other hosts go on.
+- The plan also says what a mere drain would do. A drained host keeps its vote and passes its images on, but no
+  volume fails over.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,7 +34,14 @@ from pyswarm.common.nodes.engine_support import needs_of, refusal
 from pyswarm.common.services.sidecars import owner_name
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
-from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossObstacle, LossOutcome, ServicePlan
+from pyswarm.common.types.host_loss import (
+    DrainEffect,
+    GroupPlan,
+    HostLossPlan,
+    LossObstacle,
+    LossOutcome,
+    ServicePlan,
+)
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
@@ -351,9 +360,13 @@ class LossPlanner:
             problem = self._no_other_task_obstacle(service)
         needs_failover = self._awaits_writer(service.id) and (bool(node_ids) or service.spec.mode.is_global)
         outcome = LossOutcome.FAILOVER if needs_failover else LossOutcome.CONTINUES
+        lacks_only_image = self._loses_image(service) and all(placement.node_id for placement in placements)
+        moves_if_drained = not service.spec.mode.is_global and (problem is None or lacks_only_image)
+        if_stuck = DrainEffect.FEWER_TASKS if hosts else DrainEffect.DOWN
         return ServicePlan(
             service_id=service.id,
             name=service.spec.name,
+            if_drained=DrainEffect.NONE if moves_if_drained else if_stuck,
             outcome=outcome if hosts else LossOutcome.BLOCKED,
             hostnames=tuple(sorted({self._view.nodes.display_name(node_id) for node_id in hosts})),
             problem=problem,
@@ -483,13 +496,16 @@ class LossPlanner:
             problem = next((plan.problem for _, plan in own if plan.problem is not None), None)
             is_automatic = all(plan.is_automatic for _, plan in own) and not self._awaits_writer(service_id)
             outcome = LossOutcome.CONTINUES if is_automatic else LossOutcome.FAILOVER
+            is_idle = all(self._is_idle(group, service) for group, _ in own)
+            if_drained = DrainEffect.FEWER_TASKS if self._other_serving_nodes(service_id) else DrainEffect.DOWN
             yield ServicePlan(
                 service_id=service_id,
                 name=service.spec.name,
                 outcome=outcome if problem is None else LossOutcome.BLOCKED,
                 hostnames=tuple(sorted({plan.hostname for _, plan in own} - {""})),
                 volumes=tuple(volume.name for _, plan in own for volume in plan.volumes),
-                is_idle=all(self._is_idle(group, service) for group, _ in own),
+                is_idle=is_idle,
+                if_drained=DrainEffect.NONE if is_idle else if_drained,
                 problem=problem,
             )
 

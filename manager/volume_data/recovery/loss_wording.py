@@ -327,7 +327,13 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
     if plan.is_survivable:
         cost = _lost_writes_phrase([plan]) + _shortfall(plan) + _large_restore_sentence(plan.groups)
         return f"Can lose {plan.hostname}{cost}.{_mixed_copy_sentence([plan])}"
-    return f"Cannot lose {plan.hostname}: {_at_stake(view, [plan])}."
+    return _cannot_lose(view, [plan])
+
+
+def _cannot_lose(view: View, plans: Sequence[HostLossPlan]) -> str:
+    """Returns the sentence that names the hosts of these plans, and what would not survive their loss."""
+    hosts = abridged([plan.hostname for plan in plans], _MAX_NAMED)
+    return f"Cannot lose {'any of ' if len(plans) > 1 else ''}{hosts}: {_at_stake(view, plans)}."
 
 
 def _waiting_services_sentence(view: View, plans: Sequence[HostLossPlan]) -> str:
@@ -362,11 +368,11 @@ def swarm_summary(view: View, plans: Sequence[HostLossPlan]) -> str:
         return _waiting_services_sentence(view, plans) or (
             f"Can lose any one {host}{_lost_writes_phrase(up)}.{_mixed_copy_sentence(up)}" if up else ""
         )
-    hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
-    if len(fatal) > 1:
-        hosts = f"any of {hosts}"
+    # The hosts that the quorum needs get a sentence of their own, which would be untrue of the other hosts.
+    kinds = ([plan for plan in fatal if plan.quorum], [plan for plan in fatal if not plan.quorum])
+    sentences = " ".join(_cannot_lose(view, alike) for alike in kinds if alike)
     dry_run = quoted_command("pyswarm node failover --dry-run", view.nodes.ref_of(fatal[0].node_id))
-    return f"Cannot lose {hosts}: {_at_stake(view, fatal)}. See {dry_run}.{_mixed_copy_sentence(up)}"
+    return f"{sentences} See {dry_run}.{_mixed_copy_sentence(up)}"
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:

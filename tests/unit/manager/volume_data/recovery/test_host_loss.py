@@ -12,7 +12,7 @@ from pyswarm.common.nodes.engine_support import with_lacking
 from pyswarm.common.types import Cluster, Service, Task, TaskState, User, Volume, VolumeClaim
 from pyswarm.common.types.backup_store import BackupStore, BackupStores
 from pyswarm.common.types.container import DeviceMapping, HostOptions
-from pyswarm.common.types.host_loss import HostLossPlan
+from pyswarm.common.types.host_loss import DrainEffect, HostLossPlan
 from pyswarm.common.types.node import NodeImage
 from pyswarm.common.types.service import (
     Endpoint,
@@ -317,6 +317,27 @@ def test_nothing_moves_without_a_quorum(managers: str, unreachable: str, remedy:
     plan = plan_of(*nodes, *running(WEB, "h1"), facts=HostLossFacts(unreachable=frozenset(unreachable.split())))
     assert (plan.quorum and plan.quorum.remedy) == remedy
     assert plan.summary == "Cannot lose h1: the managers would lose their quorum, and web would not continue."
+
+
+def test_only_a_manager_is_said_to_be_needed_for_the_quorum() -> None:
+    status = status_in(swarm(node("h1", is_manager=True), *running(DB, "h2"), volume("data", DB, on="h2")))
+    assert status.host_loss == (
+        "Cannot lose h1: the managers would lose their quorum. Cannot lose h2: db would not continue. "
+        "See 'pyswarm node failover --dry-run h1'."
+    )
+
+
+def test_a_drain_needs_no_quorum_and_moves_no_volume() -> None:
+    pinned, shards = service("pinned", on="h1"), service("shards", "shard")
+    tasks = (*running(WEB, "h1"), *running(DB, "h1"), *running(pinned, "h1"), *running(shards, "h1", "h2"))
+    volumes = (volume("data", DB, standby="h2"), volume("shard", shards))
+    plan = plan_of(node("h1", is_manager=True), *tasks, *volumes)
+    assert {planned.name: planned.if_drained for planned in plan.services} == {
+        "web": DrainEffect.NONE,
+        "db": DrainEffect.DOWN,
+        "pinned": DrainEffect.DOWN,
+        "shards": DrainEffect.FEWER_TASKS,
+    }
 
 
 def test_a_domain_of_this_host_alone_does_not_continue() -> None:
