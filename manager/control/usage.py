@@ -44,7 +44,7 @@ class UsageControl(ControlHandlers):
     @handles(calls.GET_USAGE)
     async def usage(self, _request: pb.Empty, _context: HandlerContext) -> pb.ObjectReply:
         """Returns the current resource usage of the nodes, and of the services that the caller sees."""
-        view, current = callers_view(self._store.view), self._usage.ledger.current
+        view, current = callers_view(self._store.view), self._usage.ledger.without_lost_nodes(self._store.view)
         services = {key: usage for key, usage in current.services.items() if key in view.services}
         return object_reply(Usage(services=services, nodes=current.nodes))
 

@@ -127,11 +127,24 @@ class Ledger:
         self._nodes = {key: series for key, series in self._nodes.items() if key in view.nodes}
         self._latest = {key: latest for key, latest in self._latest.items() if key in view.nodes}
         self._forget_old_requests(view, step)
-        recent = {key: sample for key, (at, sample) in self._latest.items() if at > step - _CURRENT_STEPS}
-        self.current = Usage(
+        self.current = self._usage_without(view, ())
+
+    def _usage_without(self, view: View, node_ids: Collection[str]) -> Usage:
+        """Adds up the current samples of all nodes except these."""
+        oldest = self._complete_step - _CURRENT_STEPS + 1
+        recent = {
+            key: sample for key, (at, sample) in self._latest.items() if at >= oldest and key not in node_ids
+        }
+        return Usage(
             services=_service_usage(view, recent.values()),
             nodes={key: _node_usage(sample) for key, sample in recent.items()},
         )
+
+    def without_lost_nodes(self, view: View) -> Usage:
+        """Returns ``current`` without the last samples of the nodes that have stopped reporting since."""
+        nodes = (view.nodes.get(node_id) for node_id in self.current.nodes)
+        lost_ids = {node.id for node in nodes if node and (node.status.is_away or node.status.is_suspect)}
+        return self._usage_without(view, lost_ids) if lost_ids else self.current
 
     def _forget_old_requests(self, view: View, now_step: int) -> None:
         for service_id, by_step in list(self._requests.items()):
