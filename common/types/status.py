@@ -181,6 +181,44 @@ class Summary(Object, frozen=True):
     tasks: TaskCount
 
 
+class Level(StrEnum):
+    """How much attention a node, service or stack needs, from the most to the least."""
+
+    ERROR = "error"
+    WARNING = "warning"
+    #: Starting or being updated.
+    BUSY = "busy"
+    OK = "ok"
+    #: Not running, on purpose.
+    IDLE = "idle"
+
+
+class Standing(Object, frozen=True):
+    """The state of one node, service or stack according to the status."""
+
+    level: Level
+    #: The state in a few words, such as ``healthy`` or ``starting``.
+    label: str
+    #: The title of the worst problem that concerns the object.
+    reason: str = ""
+
+
+class StackStanding(Object, frozen=True):
+    """The state of a stack, with its numbers of services and tasks."""
+
+    standing: Standing
+    services: int
+    tasks: TaskCount
+
+
+class Standings(Object, frozen=True):
+    """The states of all nodes and services by their IDs, and of all stacks by their names."""
+
+    nodes: dict[str, Standing]
+    services: dict[str, Standing]
+    stacks: dict[str, StackStanding]
+
+
 class SwarmStatus(Object, frozen=True):
     """The reply to ``pyswarm status``: the swarm's counts, problems and hints."""
 
@@ -216,3 +254,5 @@ class SwarmStatus(Object, frozen=True):
     recovery_key_unseen: bool = False
     #: The names of the services and nodes in each ``Condition``, unless they have an error.
     conditions: dict[str, tuple[str, ...]] = {}
+    #: None if a manager of the previous release has answered.
+    standings: Standings | None = None

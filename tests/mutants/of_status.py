@@ -64,6 +64,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _SHORTFALL,
     ),
     safeguard(
+        "status-shows-a-silent-node-as-healthy",
+        "a node that is not ready is not shown as healthy, even before that is a problem",
+        "_of_node",
+        "Level.OK if state is NodeState.READY else Level.WARNING",
+        "Level.OK",
+        "unit/manager/monitoring/status/test_status_standings.py",
+    ),
+    safeguard(
         "alerts-reach-a-stranger-on-telegram",
         "a notification URL whose recipient would be guessed is refused",
         "flaw_of",

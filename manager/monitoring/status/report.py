@@ -82,6 +82,7 @@ from pyswarm.manager.monitoring.status.prunes import keeper_problems, unsaved_im
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
+from pyswarm.manager.monitoring.status.standings import standings_of
 from pyswarm.manager.monitoring.status.subjects import subjects_of
 from pyswarm.manager.monitoring.status.summary import conditions_of, node_counts, summary_of
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
@@ -214,6 +215,9 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         time=facts.now,
         summary=summary_of(counts, facts.services, broken),
         conditions=conditions_of(facts.services, broken, drained),
+        standings=standings_of(
+            view, facts.services, problems, subjects, broken=broken, retired_ids=causes.retired.keys()
+        ),
         problems=listed,
         omitted=len(problems) - len(listed),
         subjects={problem.id: subjects[problem.id] for problem in listed if problem.id in subjects},

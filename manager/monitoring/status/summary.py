@@ -29,6 +29,11 @@ def summary_of(
 ) -> Summary:
     """Returns all counts. ``broken`` has the names of the services that have an error or were not examined."""
     names = {health.service.spec.name for health in services} | broken
+    return Summary(*nodes, ServiceCount(len(names - broken), len(names)), task_count(services))
+
+
+def task_count(services: Iterable[ServiceHealth]) -> TaskCount:
+    """Returns how many tasks of these services run, and how many should."""
     running = desired = 0
     for health in services:
         if not health.service.spec.mode.is_job:
@@ -36,7 +41,7 @@ def summary_of(
             # During an update a service may have more tasks than it needs, which must not hide what another lacks.
             running += min(health.counts.running_tasks, needed)
             desired += needed
-    return Summary(*nodes, ServiceCount(len(names - broken), len(names)), TaskCount(running, desired))
+    return TaskCount(running, desired)
 
 
 def conditions_of(
