@@ -1,6 +1,7 @@
 """The dashboard's connections to the swarm, shared by all its pages."""
 
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http import HTTPStatus
@@ -8,12 +9,18 @@ from http import HTTPStatus
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.common.values.moments import parse_moment
 
 _POOL_SIZE = 4
 _TIMEOUT_S = 30.0
 #: How long a new stream waits for a free connection. A page that changes its view opens the next stream before the
 #: end of the last one is noticed.
 _STREAM_WAIT_S = 3.0
+
+
+def daemon_time_s(client: Client) -> float:
+    """Returns the time on the clock of the daemon's host, which may differ from this machine's."""
+    return float(parse_moment(client.get("/info", stale="1").get("SystemTime") or "0s", time.time()))
 
 
 class ClientPool:

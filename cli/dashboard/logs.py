@@ -1,8 +1,10 @@
 """Streams logs to the dashboard's page, as one JSON value per line.
 
 - An array ``[time, task id, is stderr, text]`` is a log line.
-- An object with ``Connected`` comes first, and lists the nodes that have tasks.
+- An object with ``Connected`` comes first. It lists the nodes that have tasks, and ``IsFinal`` says that no
+  further task can add to the log.
 - An object with ``Task`` names a task before its first line.
+- An object with ``Cut`` has the id of a task whose earlier lines may have been left out.
 - An object with ``Warning`` has a warning, and an object with ``Error`` ends the stream.
 """
 
@@ -10,13 +12,15 @@ from __future__ import annotations
 
 import json
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.dashboard.connections import ClientPool
+from pyswarm.cli.dashboard.connections import ClientPool, daemon_time_s
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError, ignoring_status
 from pyswarm.cli.shared.output import truncated_id
@@ -30,8 +34,12 @@ from pyswarm.common.values.moments import parse_moment
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
-#: How many earlier lines are fetched, divided among the tasks. The page keeps this many lines.
+#: How many earlier lines of each task are fetched. The page keeps this many lines.
 EARLIER_LINES = 5000
+#: With many tasks, each task gets an equal share of this many earlier lines.
+MAX_EARLIER_LINES = 50_000
+#: By how much a node's clock may be ahead of the manager's, for its earlier lines to be recognized as such.
+_CLOCK_MARGIN_S = 60
 MAX_LINE_BYTES = 4096
 
 
@@ -47,21 +55,38 @@ class _LogSource(NamedTuple):
     saved: tuple[tuple[str, str], ...] = ()
 
 
+class Tail:
+    """Tells from a task's lines whether the limit of ``lines`` earlier lines has cut its log. ``opened_s`` is when
+    the stream was opened, by the manager's clock.
+    """
+
+    def __init__(self, task_count: int, opened_s: float) -> None:
+        self.lines = min(EARLIER_LINES, max(MAX_EARLIER_LINES // max(task_count, 1), 1))
+        self._earlier_until = f"{datetime.fromtimestamp(opened_s + _CLOCK_MARGIN_S, UTC):%Y-%m-%dT%H:%M:%S}"
+        self._counts: Counter[str] = Counter()
+
+    def is_reached_by(self, task_id: str, line_time: str) -> bool:
+        """Counts a line, and returns whether it is the last of as many earlier lines as a task may send."""
+        self._counts[task_id] += 1
+        return self._counts[task_id] == self.lines and line_time < self._earlier_until
+
+
 def follow(request: PageRequest) -> None:
     """Streams to the page the logs of the ``task``, ``service`` or ``stack`` that the query names. Saved logs
     are included for a ``task``, and with ``since``, which is a time as for ``service logs``.
     """
     with request.swarm.client() as client:
         source, nodes = _source(client, request.query), node_names(client)
+        tail = Tail(len(source.tasks), daemon_time_s(client))
     query = [
         *(("service", service_id) for service_id in source.services),
         *((name, "1") for name in ("stdout", "stderr", "details", "timestamps", "follow")),
         *source.saved,
-        ("tail", str(max(EARLIER_LINES // max(len(source.tasks), 1), 1))),
+        ("tail", str(tail.lines)),
     ]
     with request.swarm.stream_client() as client:
         data = received(client, client.stream(source.path, query))
-        request.stream(_encoded(data, source, _TaskNames(request.swarm, source, nodes)), client.interrupt)
+        request.stream(_encoded(data, source, _TaskNames(request.swarm, source, nodes), tail), client.interrupt)
 
 
 def _source(client: Client, query: dict[str, str]) -> _LogSource:
@@ -69,11 +94,11 @@ def _source(client: Client, query: dict[str, str]) -> _LogSource:
     since = _since(query)
     if "task" in query:
         if (task := _found(client, "tasks", query["task"])) is None:
-            return _LogSource("/pyswarm/logs", {}, [], saved=(("removed", query["task"]),))
+            return _LogSource("/pyswarm/logs", {}, [], saved=(*since, ("removed", query["task"])))
         service = client.one("services", task["ServiceID"])
         # With a terminal, a task's own endpoint sends no frames.
         path = "/pyswarm/logs" if task["Spec"]["ContainerSpec"].get("TTY") else f"/tasks/{task['ID']}/logs"
-        return _LogSource(path, {service["ID"]: service["Spec"]["Name"]}, [task], task["ID"])
+        return _LogSource(path, {service["ID"]: service["Spec"]["Name"]}, [task], task["ID"], since)
     if "service" in query:
         named = _found(client, "services", query["service"]) if since else client.one("services", query["service"])
         found, saved = ([named], since) if named else ([], (*since, ("removed", query["service"])))
@@ -136,7 +161,7 @@ class _TaskNames:
         return {"Task": task_id, "Name": name, "Node": node, "NodeID": node_id}
 
 
-def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames) -> Iterator[bytes]:
+def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames, tail: Tail) -> Iterator[bytes]:
     """Converts the daemon's log stream into the JSON lines that the page reads."""
     splitter = LogLines(None, timestamps=True)
     task_ids: dict[bytes, str] = {}
@@ -151,11 +176,19 @@ def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames) -> It
             origin = origin_of(context.decode(errors="replace"))
             task_ids[context] = origin.task_id
             yield names.of(origin)
-        if source.task_id in ("", task_ids[context]):
-            yield [line_time.decode(errors="replace"), task_ids[context], stream == STDERR, _shortened(text)]
+        task_id, time_text = task_ids[context], line_time.decode(errors="replace")
+        if source.task_id in ("", task_id):
+            yield [time_text, task_id, stream == STDERR, _shortened(text)]
+            if tail.is_reached_by(task_id, time_text):
+                yield {"Cut": task_id}
 
     node_ids = {task["NodeID"] for task in source.tasks if task.get("NodeID")}
-    yield _json_lines([{"Connected": True, "NodeIDs": sorted(node_ids)}])
+    is_final = bool(source.task_id) or not source.services
+    yield _json_lines([{"Connected": True, "NodeIDs": sorted(node_ids), "IsFinal": is_final}])
+    if source.task_id:
+        # The page shows the name of its one task even if that task has written nothing.
+        task = source.tasks[0]
+        yield _json_lines([names.of(LogOrigin(task.get("NodeID", ""), task["ServiceID"], task["ID"], {}))])
     batch: list[Any] = []
     try:
         for part in data:

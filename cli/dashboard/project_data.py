@@ -42,6 +42,15 @@ def project_data(request: PageRequest) -> Any:
     }
 
 
+def projects_with_data(request: PageRequest) -> Any:
+    """Returns the sorted names of the projects that have volumes or, for an admin, data in the trash."""
+    with request.swarm.client() as client:
+        items = client.get("/pyswarm/volumes")["Volumes"]
+        if rights_of(client).role == "admin":
+            items += client.get("/pyswarm/trash")["Entries"]
+    return sorted({(item.get("Labels") or {}).get(STACK_LABEL, "") for item in items} - {""})
+
+
 def volumes_of_project(project: str, service_ids: Collection[str], volumes: Sequence[Volume]) -> list[Volume]:
     """Returns the volumes that have the project's label or data of its services, and the data that was set aside
     from them, the largest first.
@@ -104,4 +113,7 @@ def _swap_command(project: str, kept: Volume, present: Sequence[Volume]) -> str:
     return command_line("pyswarm compose", option("-p", project), "restore", option("--replaced", time))
 
 
-ROUTES = (PageRoute("GET", "/pyswarm/projects/{name}/data", project_data),)
+ROUTES = (
+    PageRoute("GET", "/pyswarm/projects/with-data", projects_with_data),
+    PageRoute("GET", "/pyswarm/projects/{name}/data", project_data),
+)

@@ -14,6 +14,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
 from pyswarm.cli.dashboard import actions, logs, project_data, rolling_update, shell
 from pyswarm.cli.dashboard.changes import EVENT_FILTERS
+from pyswarm.cli.dashboard.connections import daemon_time_s
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.common.values.moments import parse_moment
@@ -116,8 +117,7 @@ def events(request: PageRequest) -> Any:
     with request.swarm.client() as client:
         # The end is taken from the manager's clock. With a time in the manager's future, the answer would wait
         # until then.
-        now = parse_moment(client.get("/info", stale="1").get("SystemTime") or "0s", time.time())
-        return _read_lines(client, "/events", {"filters": EVENT_FILTERS, "until": now})
+        return _read_lines(client, "/events", {"filters": EVENT_FILTERS, "until": f"{daemon_time_s(client):.6f}"})
 
 
 def audit(request: PageRequest) -> Any:

@@ -11,7 +11,7 @@ from playwright.sync_api import Locator, Page, Response, expect
 from support.bind import SECRET, ZONE
 from support.browser import chromium, opened
 from support.cluster import Cluster
-from support.dashboard import dashboard, dashboard_of, page_on, visit
+from support.dashboard import act, button, dashboard, dashboard_of, page_on, shows, visit
 from support.env import wait_until
 from support.laptop import Laptop, ssh_access, tls_access
 from support.zones import zone_at_bind
@@ -99,27 +99,6 @@ def page(empty_swarm: Cluster) -> Iterator[Page]:
 
 def pyswarm(swarm: Cluster, *argv: str) -> str:
     return swarm.lab.sh("h1", "pyswarm", *argv).stdout
-
-
-def shows(page: Page, view: str, text: str) -> None:
-    """Goes to a view, which has to show the text and no error."""
-    visit(page, view)
-    expect(page.get_by_role("main")).to_contain_text(text)
-    expect(page.get_by_role("main").get_by_text("Loading…")).to_have_count(0)
-    expect(page.get_by_role("main").get_by_role("alert")).to_have_count(0)
-
-
-def button(within: Page | Locator, name: str) -> Locator:
-    return within.get_by_role("button", name=name, exact=True)
-
-
-def act(page: Page, action: str, command: str) -> None:
-    """Chooses an action, whose dialog has to show the command, and confirms it."""
-    button(page, action).click()
-    dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text(command)
-    button(dialog, action).click()
-    expect(dialog).to_have_count(0)
 
 
 def use_shell(page: Page) -> None:
@@ -361,7 +340,7 @@ def test_a_failed_job_is_marked_in_the_lists(swarm: Cluster, page: Page) -> None
     pyswarm(swarm, "service", "create", "-d", "--name=batch_import", *job, "busybox:latest", "false")
     for view in ("/services", "/stacks"):
         visit(page, view)
-        expect(page.get_by_role("row").filter(has_text="job has a problem")).to_have_text([re.compile("^batch")])
+        expect(page.get_by_role("row").filter(has_text="Job batch_import")).to_have_text([re.compile("^batch")])
     pyswarm(swarm, "service", "rm", "batch_import")
 
 

@@ -1,9 +1,9 @@
 """``make screenshot``: makes ``docs/dashboard.png`` again.
 
-The picture shows a small project on three hosts of the lab. Its worker crashes, because it uses a wrong port.
+The picture shows three small stacks on three hosts of the lab, which are all healthy.
 """
 
-import re
+import json
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,34 +21,31 @@ from support.volume_commands import pyswarm  # noqa: E402
 PICTURE = ROOT / "docs/dashboard.png"
 #: The picture's size. It is low, so that it fits on the README's first screen.
 VIEWPORT = {"width": 1280, "height": 448}
-_CRASH_LOOP_TIMEOUT_MS = 180_000
-_STACK = """
-services:
-  web: {image: "busybox:latest", command: httpd -f, deploy: {replicas: 3}}
-  api: {image: "busybox:latest", command: httpd -f}
-  worker:
-    image: busybox:latest
-    command: wget http://api:8000/orders
-    deploy: {restart_policy: {delay: 2s}}
-"""
+_SETTLE_TIMEOUT_MS = 180_000
+#: The replicas of each service, by its stack.
+_STACKS = {"shop": {"web": 3, "api": 2, "worker": 1}, "blog": {"web": 2}, "wiki": {"web": 1, "search": 1}}
 
 
 def main() -> None:
     with TemporaryDirectory() as directory, installed_hosts("shot", Path(directory)) as swarm:
-        with step("deploy the shop"):
+        with step("deploy the stacks"):
             swarm.create()
             file = Path(directory) / "stack.yaml"
-            file.write_text(_STACK)
-            pyswarm(swarm, "stack", "deploy", "--detach", "--resolve-image=never", "-c", str(file), "shop")
+            for stack, replicas in _STACKS.items():
+                server = {"image": "busybox:latest", "command": "httpd -f"}
+                services = {name: {**server, "deploy": {"replicas": count}} for name, count in replicas.items()}
+                file.write_text(json.dumps({"services": services}))
+                pyswarm(swarm, "stack", "deploy", "--detach", "--resolve-image=never", "-c", str(file), stack)
         with (
             step("take the picture"),
             dashboard_of(swarm.lab, "h1") as url,
             chromium() as browser,
             opened(browser, url, viewport=VIEWPORT) as page,
         ):
-            problem = page.get_by_role("group").filter(has_text="shop_worker is in a crash loop")
-            expect(problem).to_contain_text("Connection refused", timeout=_CRASH_LOOP_TIMEOUT_MS)
-            expect(page.locator("main")).to_contain_text(re.compile(r"4\s*of 5 running"))
+            healthy = page.get_by_role("table", name="Stacks").get_by_text("healthy")
+            expect(healthy).to_have_count(len(_STACKS), timeout=_SETTLE_TIMEOUT_MS)
+            expect(page.get_by_role("meter", name="Memory")).to_have_count(3, timeout=_SETTLE_TIMEOUT_MS)
+            expect(page.locator("main")).to_contain_text("Nothing is broken")
             page.screenshot(path=PICTURE, animations="disabled")
     print(f"Wrote {PICTURE.relative_to(ROOT)}")
 

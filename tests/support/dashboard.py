@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from lab.processes import clean_environment
-from playwright.sync_api import Page
+from playwright.sync_api import Locator, Page, expect
 
 from pyswarm.overlay.linux.netns import entered
 from support.browser import chromium, opened
@@ -56,3 +56,25 @@ def page_on(laptop: Laptop, *flags: str) -> Iterator[Page]:
 def visit(page: Page, view: str) -> None:
     """Goes to a view, such as ``/services/web``, as a link would."""
     page.goto(f"{page.url.partition('#')[0]}#{view}")
+
+
+def shows(page: Page, view: str, text: str) -> None:
+    """Goes to a view, which has to show the text and no error."""
+    visit(page, view)
+    expect(page.get_by_role("main")).to_contain_text(text)
+    expect(page.get_by_role("main").get_by_text("Loading…")).to_have_count(0)
+    expect(page.get_by_role("main").get_by_role("alert")).to_have_count(0)
+
+
+def button(within: Page | Locator, name: str) -> Locator:
+    """Returns the button with exactly this name."""
+    return within.get_by_role("button", name=name, exact=True)
+
+
+def act(page: Page, action: str, command: str) -> None:
+    """Chooses an action, whose dialog has to show the command, and confirms it."""
+    button(page, action).click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(command)
+    button(dialog, action).click()
+    expect(dialog).to_have_count(0)

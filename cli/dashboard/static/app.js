@@ -7,6 +7,7 @@ import { Ago } from "./components/parts.js";
 import { followEvents, may, refresh, session, status, useApi } from "./lib/api.js";
 import { capitalized, sentenceCase } from "./lib/format.js";
 import { href, match, route } from "./lib/router.js";
+import { restoreScroll } from "./lib/scroll.js";
 import { html, render, useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "./lib/ui.js";
 import { VIEWS } from "./views/index.js";
 
@@ -131,8 +132,8 @@ function App() {
     if (firstPath.current === path) return;
     firstPath.current = null;
     main.current.focus({ preventScroll: true });
-    scrollTo(0, 0);
   }, [path]);
+  useLayoutEffect(() => void restoreScroll(), [path]);
   return html`
     <${Follower} />
     <button type="button" class="skip" onClick=${() => main.current.focus()}>Skip to the content</button>

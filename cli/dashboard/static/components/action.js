@@ -21,9 +21,9 @@ export function Toast() {
  * Renders a button that opens a confirmation dialog. `run` makes the change, and the text `done` is shown afterwards.
  * `disabled` is the reason why the change cannot be made now. The children explain the change, and may contain its
  * inputs. `basis` is the state on which the user decides: if it changes while the dialog is open, the action can no
- * longer be confirmed.
+ * longer be confirmed. Nor can it while `isPending`, which says that the dialog cannot show the consequences yet.
  */
-export function Action({ role = "operator", disabled, onOpen, ...props }) {
+export function Action({ role = "operator", disabled, onOpen, onClosed, ...props }) {
   const user = useSession();
   const isStale = status.use().data?.Stale;
   // Each dialog has its own key, because its close event comes late, when a quick key press may have opened the next
@@ -35,6 +35,7 @@ export function Action({ role = "operator", disabled, onOpen, ...props }) {
     setDialogKey(Symbol());
   };
   const close = () => setDialogKey((current) => (current === dialogKey ? null : current));
+  useEffect(() => void (dialogKey || onClosed?.()), [dialogKey]);
   // The button uses aria-disabled, because a disabled button cannot be focused, and screen readers would not read its
   // reason.
   return html`
@@ -42,7 +43,7 @@ export function Action({ role = "operator", disabled, onOpen, ...props }) {
     ${dialogKey && html`<${Confirmation} key=${dialogKey} ...${props} onClose=${close} />`}`;
 }
 
-function Confirmation({ label, title, command, danger, run, done, basis, children, onClose }) {
+function Confirmation({ label, title, command, danger, run, done, basis, isPending, children, onClose }) {
   const dialog = useRef();
   const titleId = useId();
   const [attempt, setAttempt] = useState({});
@@ -75,7 +76,7 @@ function Confirmation({ label, title, command, danger, run, done, basis, childre
         ${attempt.error && html`<p class="notice error" role="alert">${sentenceCase(attempt.error.message)}</p>`}
         <div class="toolbar">
           <button type="button" autofocus onClick=${() => dialog.current.close()}>Cancel</button>
-          <button type="submit" class=${danger ? "danger" : "primary"} disabled=${attempt.isRunning || isOutdated}>${label}</button>
+          <button type="submit" class=${danger ? "danger" : "primary"} disabled=${attempt.isRunning || isOutdated || isPending}>${label}</button>
         </div>
       </form>
     </dialog>`;

@@ -1,29 +1,33 @@
 import { count } from "../lib/format.js";
-import { route, setQuery } from "../lib/router.js";
-import { html, useEffect, useState } from "../lib/ui.js";
+import { route, setQuery, useRemembered } from "../lib/router.js";
+import { html, useEffect } from "../lib/ui.js";
 
 const PAGE_ROWS = 50;
 const collator = new Intl.Collator("en", { numeric: true });
 
 export const compare = (a, b) => (typeof a === "string" && typeof b === "string" ? collator.compare(a, b) : (a ?? -1) - (b ?? -1));
 
+/** Returns whether `text` has all the words of `filter`, in any case. */
+export const matches = (filter, text) => filter.toLowerCase().split(/\s+/).every((word) => text.toLowerCase().includes(word));
+
 /**
  * Renders a sortable table that shows one page of `rows` at a time. A column has a `title`, `cell(row)`, and optionally
- * `sort(row)`, `numeric`, and `wide`, which hides the column in a narrow window. `search(row)` returns the text to
- * which the filter is applied, and the filter is the URL's `q`. `onShown` gets the keys of the page's rows.
+ * `sort(row)`, `numeric`, and `wide`, which hides the column in a narrow window until the user asks for it.
+ * `search(row)` returns the text to which the filter is applied, and the filter is the URL's `q`. `onShown` gets the
+ * keys of the page's rows. The order and the page are remembered under the `label`.
  */
-export function Table({ label, rows, rowKey, columns, search, empty, onShown }) {
+export function Table({ label, rows, rowKey, columns, search, empty, onShown, pageRows = PAGE_ROWS }) {
   const filter = (search && route.use().query.q) || "";
-  const [order, setOrder] = useState(null);
-  const [wantedPage, setPage] = useState(0);
+  const [order, setOrder] = useRemembered(`${label} order`, null);
+  const [wantedPage, setPage] = useRemembered(`${label} page`, 0);
+  const [hasAllColumns, setAllColumns] = useRemembered(`${label} columns`, false);
 
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
-  const found = rows.filter((row) => words.every((word) => search(row).toLowerCase().includes(word)));
+  const found = rows.filter((row) => !filter || matches(filter, search(row)));
   const sort = columns.find((column) => column.title === order?.title)?.sort;
   if (sort) found.sort((a, b) => order.sign * compare(sort(a), sort(b)));
-  const lastPage = Math.max(Math.ceil(found.length / PAGE_ROWS) - 1, 0);
+  const lastPage = Math.max(Math.ceil(found.length / pageRows) - 1, 0);
   const page = Math.min(wantedPage, lastPage);
-  const shown = found.slice(page * PAGE_ROWS, (page + 1) * PAGE_ROWS);
+  const shown = found.slice(page * pageRows, (page + 1) * pageRows);
   const keys = shown.map(rowKey);
   useEffect(() => void onShown?.(keys), [keys.join()]);
   if (!rows.length) return empty;
@@ -38,7 +42,7 @@ export function Table({ label, rows, rowKey, columns, search, empty, onShown }) 
       </th>`;
   };
   const onInput = (event) => {
-    setPage(0);
+    if (wantedPage) setPage(0);
     setQuery({ q: event.target.value });
   };
   return html`
@@ -47,7 +51,7 @@ export function Table({ label, rows, rowKey, columns, search, empty, onShown }) 
         <input type="search" placeholder="Filter (press /)" aria-label="Filter ${label}" value=${filter} onInput=${onInput} />
         <span class="muted" role="status">${filter && `${count(found.length)} of ${count(rows.length)}`}</span>
       </div>`}
-    <div class="table-scroll">
+    <div class="table-scroll ${hasAllColumns ? "all-columns" : ""}">
       <table aria-label=${label}>
         <thead><tr>${columns.map(heading)}</tr></thead>
         <tbody>
@@ -56,10 +60,12 @@ export function Table({ label, rows, rowKey, columns, search, empty, onShown }) 
         </tbody>
       </table>
     </div>
+    ${columns.some((column) => column.wide) && html`
+      <button type="button" class="more-columns" onClick=${() => setAllColumns(!hasAllColumns)}>${hasAllColumns ? "Fewer columns" : "More columns"}</button>`}
     ${!found.length && html`<p class="loading">Nothing matches this filter.</p>`}
     ${lastPage > 0 && html`
       <div class="table-bar pages">
-        <span class="muted">${count(page * PAGE_ROWS + 1)}–${count(page * PAGE_ROWS + shown.length)} of ${count(found.length)}</span>
+        <span class="muted">${count(page * pageRows + 1)}–${count(page * pageRows + shown.length)} of ${count(found.length)}</span>
         <button type="button" disabled=${page === 0} onClick=${() => setPage(page - 1)}>Previous</button>
         <button type="button" disabled=${page === lastPage} onClick=${() => setPage(page + 1)}>Next</button>
       </div>`}`;

@@ -1,9 +1,10 @@
 // The table of a service's or a node's tasks.
 
-import { may, useApi, useSession } from "../lib/api.js";
+import { may, status, useApi, useSession } from "../lib/api.js";
 import { sentenceCase, taskError, taskName } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
+import { useNodes } from "./nodes.js";
 import { Card, Empty, Loaded } from "./page.js";
 import { Ago, Badge } from "./parts.js";
 import { compare, Table } from "./table.js";
@@ -13,28 +14,43 @@ const HINTS = { service: "Scale the service to start some.", node: "An active no
 const isWanted = (task) => task.DesiredState === "running";
 const wantedFirst = (a, b) => isWanted(b) - isWanted(a) || compare(a.Pyswarm.Name, b.Pyswarm.Name) || new Date(b.CreatedAt) - new Date(a.CreatedAt);
 
-/** Renders a badge with a task's state. A task that still runs, but was told to end, is shown as "stopping". */
-export function TaskState({ state, desired }) {
+const ENDED = ["complete", "shutdown", "failed", "rejected", "orphaned", "remove"];
+
+/**
+ * Renders a badge with a task's state. A task that still runs, but was told to end, is shown as "stopping". `outage`
+ * is the state of the task's node if that is not ready. It replaces the task's last state, which may no longer be true.
+ */
+export function TaskState({ state, desired, outage }) {
+  const isStale = status.use().data?.Stale;
+  if (!ENDED.includes(state) && isStale) return html`<${Badge}>unknown, was ${state}<//>`;
+  if (!ENDED.includes(state) && outage) return html`<${Badge} tone=${outage === "down" ? "error" : "warning"}>host ${outage}<//>`;
   const isStopping = state === "running" && desired !== "running" && desired !== "complete";
   return html`<${Badge} tone=${isStopping ? "warning" : TONES[state] ?? "busy"}>${isStopping ? "stopping" : state}<//>`;
 }
 
-/** Returns a function that names a task's node. */
-export function useHostnames() {
-  const hostnames = new Map(useApi("/nodes").data?.map((node) => [node.ID, node.Description?.Hostname]));
-  return (task) => hostnames.get(task.NodeID) ?? task.NodeID ?? "";
+/** Returns the functions that give the `hostname` of a task's node, and its `outage` for `TaskState`. */
+export function useTaskHosts() {
+  const { data } = useNodes();
+  const nodes = new Map(data?.map((node) => [node.ID, node]));
+  return {
+    hostname: (task) => nodes.get(task.NodeID)?.Description?.Hostname ?? task.NodeID ?? "",
+    outage(task) {
+      const state = nodes.get(task.NodeID)?.Status.State ?? (data ? "removed" : "unknown");
+      return task.NodeID && state !== "ready" && state;
+    },
+  };
 }
 
 /** Renders the tasks of one service or node. `filter` is `service` or `node`, and `id` is that object's id. */
 export function Tasks({ filter, id }) {
   const result = useApi("/tasks", { query: { filters: JSON.stringify({ [filter]: { [id]: true } }) }, on: ["task", "service"] });
-  const hostname = useHostnames();
+  const { hostname, outage } = useTaskHosts();
   const user = useSession();
-  const state = ({ Status, DesiredState, Pyswarm }) => html`
-    <${TaskState} state=${Status.State} desired=${DesiredState} />
+  const state = ({ NodeID, Status, DesiredState, Pyswarm }) => html`
+    <${TaskState} state=${Status.State} desired=${DesiredState} outage=${outage({ NodeID })} />
     ${(Status.Err || Pyswarm.WaitingFor) && html`<p class="task-note">${sentenceCase(taskError(Status.Err || Pyswarm.WaitingFor))}</p>`}`;
   const columns = [
-    { title: "Name", sort: (task) => task.Pyswarm.Name, cell: (task) => html`<a href=${href(`/services/${task.ServiceID}`)} class="long">${taskName(task.Pyswarm.Name)}</a>` },
+    { title: "Name", sort: (task) => task.Pyswarm.Name, cell: (task) => html`<a href=${href(`/services/${task.ServiceID}`)}>${taskName(task.Pyswarm.Name)}</a>` },
     { title: "Node", sort: hostname, cell: (task) => task.NodeID && html`<a href=${href(`/nodes/${task.NodeID}`)}>${hostname(task)}</a>` },
     { title: "State", sort: (task) => task.Status.State, cell: state },
     { title: "Since", wide: true, cell: (task) => html`<${Ago} time=${task.Status.Timestamp} />` },
@@ -43,7 +59,7 @@ export function Tasks({ filter, id }) {
       cell: (task) => html`
         <div class="toolbar">
           ${task.NodeID && html`<a href=${href("/logs", { task: task.ID })} aria-label="Logs of ${task.Pyswarm.Name}">Logs</a>`}
-          ${task.Status.State === "running" && may(user, "operator") && html`
+          ${task.Status.State === "running" && !outage(task) && may(user, "operator") && html`
             <a href=${href("/shell", { task: task.ID })} aria-label="Shell in ${task.Pyswarm.Name}">Shell</a>`}
         </div>`,
     },

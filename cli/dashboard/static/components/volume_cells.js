@@ -10,10 +10,13 @@ export function usage({ Name, Pyswarm: { Usage } }) {
   return html`<${Meter} value=${Usage.UsedBytes} max=${Usage.SizeBytes} label="Usage of ${Name}" text="${bytes(Usage.UsedBytes)} of ${bytes(Usage.SizeBytes)}" />`;
 }
 
+export const CACHE = html`<span class="muted" title="The volume is marked as a cache, and needs no copy">cache</span>`;
+
 export function lastBackup({ Pyswarm: { LastBackupAt, Protection, Settings } }) {
+  if (Settings?.IsCache && !LastBackupAt) return CACHE;
   const everyS = (Protection ?? Settings)?.BackupEvery;
   const isOverdue = everyS && LastBackupAt && Date.now() - new Date(LastBackupAt) > 2000 * everyS;
   return html`
-    ${LastBackupAt ? html`<${Ago} time=${LastBackupAt} />` : html`<span class="muted">never</span>`}
+    ${LastBackupAt ? html`<${Ago} time=${LastBackupAt} />` : html`<span class="muted">${everyS && !Protection?.Problem ? "pending" : "never"}</span>`}
     ${isOverdue ? html` <${Badge} tone="warning">overdue<//>` : everyS ? html`<span class="muted wide">, every ${duration(everyS)}</span>` : ""}`;
 }

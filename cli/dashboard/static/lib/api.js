@@ -122,6 +122,8 @@ export function useApi(path, { query, on = [], everyMs = DEFAULT_INTERVAL_MS } =
     follow();
     return () => {
       ended.abort();
+      // The data would be out of date if the same path is asked for again later.
+      setResult({});
       unsubscribe();
       wake();
     };

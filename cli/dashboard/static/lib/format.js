@@ -38,6 +38,11 @@ export function ago(time) {
 
 export const dateTime = (time) => (time ? new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" }) : NONE);
 
+const dayAndTime = new Intl.DateTimeFormat([], { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+
+/** Formats the time of a line in a log or a list of events, with its day. */
+export const moment = (time) => dayAndTime.format(new Date(time));
+
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** The ordinary words with which messages begin. Any other first word may be a name, whose spelling must stay. */

@@ -1,6 +1,6 @@
 // Routes by the URL's fragment, which holds a view's path and query, such as #/services/web?q=failed.
 
-import { store } from "./ui.js";
+import { store, useState } from "./ui.js";
 
 function parse() {
   const [, path, query] = location.hash.match(/^#?([^?]*)\??(.*)$/);
@@ -26,8 +26,21 @@ export function go(path, query) {
 /** Changes parameters of the present URL, without an entry in the history. */
 export function setQuery(changes) {
   const { path, query } = route.get();
-  history.replaceState(null, "", href(path, { ...query, ...changes }));
+  history.replaceState(history.state, "", href(path, { ...query, ...changes }));
   route.set(parse());
+}
+
+/** Stores a value in the present entry of the browser's history, which a reload and the Back button bring back. */
+export const remember = (key, value) => history.replaceState({ ...history.state, [key]: value }, "");
+
+/** Works like `useState`, but also remembers the value in the present entry of the browser's history. */
+export function useRemembered(key, initial) {
+  const [value, setValue] = useState(history.state?.[key] ?? initial);
+  const set = (next) => {
+    remember(key, next);
+    setValue(next);
+  };
+  return [value, set];
 }
 
 /** Returns the values of the `:names` of `pattern` in `path`, or null if the path does not match. */

@@ -1,11 +1,12 @@
 // The views of the swarm's events and of its audit trail.
 
+import { Choice } from "../components/choice.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
 import { Table } from "../components/table.js";
 import { useApi } from "../lib/api.js";
-import { capitalized, taskError, taskName } from "../lib/format.js";
-import { href, setQuery } from "../lib/router.js";
+import { capitalized, moment, taskError, taskName } from "../lib/format.js";
+import { href } from "../lib/router.js";
 import { html, useMemo, useState, useStylesheet } from "../lib/ui.js";
 
 const TYPES = ["service", "task", "node", "network", "secret", "config", "backup", "operation", "standby"];
@@ -18,12 +19,11 @@ const TONES = {
   ok: ["current", "running", "ready", "completed", "complete", "reachable"],
   busy: ["updating"],
 };
-const moment = new Intl.DateTimeFormat([], { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
 
 const timeColumn = {
   title: "Time",
   sort: (row) => row.timeMs,
-  cell: (row) => html`<time class="muted" datetime=${new Date(row.timeMs).toISOString()}>${moment.format(row.timeMs)}</time>`,
+  cell: (row) => html`<time class="muted" datetime=${new Date(row.timeMs).toISOString()}>${moment(row.timeMs)}</time>`,
 };
 
 /** Returns a table row for each event, the newest first. `describe` supplies the fields that depend on the view. */
@@ -53,11 +53,6 @@ function describeEvent({ Type, Action, Actor }, attributes) {
     details: isOfTask ? "" : details(attributes, changed || "state"),
   };
 }
-
-const Choice = ({ label, name, value, options }) => html`
-  <select aria-label=${label} value=${value} onChange=${(event) => setQuery({ [name]: event.target.value })}>
-    ${Object.entries(options).map(([key, text]) => html`<option value=${key}>${text}</option>`)}
-  </select>`;
 
 /** Returns the rows to show and a Pause button. While paused, the rows stay as they were, so that they can be read. */
 function usePause(rows) {

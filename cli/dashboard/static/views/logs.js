@@ -1,9 +1,11 @@
 // Live logs of a task, a service or a stack, with search.
 
+import { Choice } from "../components/choice.js";
 import { Card, Empty, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
+import { stackOf } from "../components/services.js";
 import { lines, status, useApi } from "../lib/api.js";
-import { capitalized, command, count, plural, sentenceCase } from "../lib/format.js";
+import { capitalized, command, count, moment, plural, sentenceCase } from "../lib/format.js";
 import { go, href, setQuery } from "../lib/router.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState, useStylesheet } from "../lib/ui.js";
 
@@ -13,7 +15,8 @@ const RENDER_MS = 150;
 const RETRY_MS = 3000;
 const COLOURS = 4;
 const KINDS = ["task", "service", "stack"];
-const clock = new Intl.DateTimeFormat([], { timeStyle: "medium", hourCycle: "h23" });
+/** The choices for `since`. With a period, the log includes the saved logs of tasks whose containers are gone. */
+const PERIODS = { "": "Present containers", "1h": "Last hour, with saved logs", "24h": "Last day, with saved logs", "168h": "Last week, with saved logs" };
 
 /** Drops the codes for colours, and writes out other control characters and those that reorder text. */
 const printable = (text) =>
@@ -23,19 +26,24 @@ const printable = (text) =>
 
 /**
  * Follows the log of a task, service or stack, and returns its latest lines, sorted by time, with the connection's
- * state. A hidden tab does not follow, as all tabs share the browser's six connections.
+ * state. A stream has the services that existed when it was opened, so it is opened again when `serviceIds` changes. A
+ * hidden tab does not follow, as all tabs share the browser's six connections.
  */
-function useLog(kind, ref) {
-  const [log, setLog] = useState({ lines: [], nodeIds: new Set() });
+function useLog(source, serviceIds) {
+  const [log, setLog] = useState({ lines: [], nodeIds: new Set(), warnings: [] });
+  const reopen = useRef();
+  useEffect(() => void reopen.current?.(), [serviceIds]);
   useEffect(() => {
-    const state = { lines: [], nodeIds: new Set() };
+    const state = { ...log };
     const tasks = new Map();
     let arrived = [];
     let number = 0;
     let request, renderTimer, retryTimer;
 
     function render() {
+      clearTimeout(renderTimer);
       renderTimer = null;
+      state.isCut ||= state.lines.length + arrived.length > KEPT_LINES;
       state.lines = [...state.lines, ...arrived].sort((a, b) => (a.time < b.time ? -1 : +(a.time > b.time))).slice(-KEPT_LINES);
       arrived = [];
       setLog({ ...state });
@@ -44,18 +52,19 @@ function useLog(kind, ref) {
       Object.assign(state, changes);
       renderTimer ??= setTimeout(render, RENDER_MS);
     }
-    function take(value, seenUntil) {
+    function take(value, seenUntil, overlapping) {
       if (Array.isArray(value)) {
         const [time, id, isStderr, text] = value;
-        if (time <= seenUntil.get(id)) return;
-        if (arrived.push({ key: number++, time, task: tasks.get(id), isStderr, text: printable(text) }) > KEPT_LINES * 2) {
-          arrived = arrived.slice(-KEPT_LINES);
-        }
+        if (time <= seenUntil.get(id)) overlapping.add(id);
+        else if (arrived.push({ key: number++, time, task: tasks.get(id), isStderr, text: printable(text) }) > KEPT_LINES) render();
       } else if (value.Task && !tasks.has(value.Task)) {
-        tasks.set(value.Task, { id: value.Task, label: `${value.Name}@${value.Node}`, colour: tasks.size % COLOURS });
+        tasks.set(value.Task, { id: value.Task, label: [value.Name, value.Node].filter(Boolean).join("@"), colour: tasks.size % COLOURS });
+        state.firstTask ??= tasks.get(value.Task);
         state.nodeIds.add(value.NodeID);
-      } else if (value.Error) throw new Error(value.Error);
-      update(value.Warning && { warning: value.Warning });
+      } else if (value.Cut) state.isCut ||= !overlapping.has(value.Cut);
+      else if (value.Warning) state.warnings = [...new Set([...state.warnings, value.Warning])];
+      else if (value.Error) throw new Error(value.Error);
+      update();
     }
     async function follow() {
       request?.abort();
@@ -64,16 +73,16 @@ function useLog(kind, ref) {
       const { signal } = (request = new AbortController());
       // Each connection starts with earlier lines, of which the page may have some.
       const seenUntil = new Map([...state.lines, ...arrived].map((line) => [line.task.id, line.time]));
+      const overlapping = new Set();
       try {
-        for await (const line of lines("/logs", { query: { [kind]: ref }, signal })) {
+        for await (const line of lines("/logs", { query: source, signal })) {
           const value = JSON.parse(line);
-          if (value.Connected) update({ phase: "live", error: null, warning: null, nodeIds: new Set(value.NodeIDs) });
-          else take(value, seenUntil);
+          if (value.Connected) update({ phase: "live", error: null, warnings: [], nodeIds: new Set(value.NodeIDs), isFinal: value.IsFinal });
+          else take(value, seenUntil, overlapping);
         }
         update({ phase: "ended" });
-        // Only a task's log really ends. Other streams end when a daemon stops or the service is replaced, and are
-        // opened again.
-        if (kind !== "task") retryTimer = setTimeout(follow, RETRY_MS);
+        // Other streams end when a daemon stops or the service is replaced, and are opened again.
+        if (!state.isFinal) retryTimer = setTimeout(follow, RETRY_MS);
       } catch (error) {
         if (signal.aborted) return;
         update({ phase: "failed", error });
@@ -81,6 +90,7 @@ function useLog(kind, ref) {
       }
     }
     follow();
+    reopen.current = follow;
     document.addEventListener("visibilitychange", follow);
     return () => {
       document.removeEventListener("visibilitychange", follow);
@@ -95,34 +105,35 @@ function useLog(kind, ref) {
 const escaped = (word) => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 /**
- * Parses a search into a filter for lines and a pattern for highlights. A line passes if it has all the words, and none
- * of the words that begin with a minus.
+ * Parses a search into a filter for lines and a pattern for highlights. A term is a word or a phrase in double quotes.
+ * A line passes if its text has all the terms, and none of the terms that begin with a minus.
  */
 function searchOf(text) {
-  const words = text.toLowerCase().split(/\s+/).filter((word) => word && word !== "-");
-  const wanted = words.filter((word) => !word.startsWith("-"));
-  const unwanted = words.filter((word) => word.startsWith("-")).map((word) => word.slice(1));
+  const [wanted, unwanted] = [[], []];
+  for (const [, minus, phrase, word] of text.toLowerCase().matchAll(/(-?)(?:"([^"]*)"?|(\S*))/g)) {
+    if (phrase || word) (minus ? unwanted : wanted).push(phrase || word);
+  }
   return {
     marks: wanted.length ? new RegExp(`(${wanted.map(escaped).join("|")})`, "i") : null,
     passes(line) {
-      if (!words.length) return true;
-      const all = `${line.task.label} ${line.text}`.toLowerCase();
-      return wanted.every((word) => all.includes(word)) && !unwanted.some((word) => all.includes(word));
+      const lowered = line.text.toLowerCase();
+      return wanted.every((term) => lowered.includes(term)) && !unwanted.some((term) => lowered.includes(term));
     },
   };
 }
 
-function Line({ line, marks }) {
+function Line({ line, marks, query: { q, stderr, since } }) {
   return useMemo(() => html`
     <div class="log-line ${line.isStderr ? "stderr" : ""}">
-      <time datetime=${line.time} title=${line.time}>${clock.format(new Date(line.time))}</time>
-      <a class="colour-${line.task.colour}" tabindex="-1" title="Only this task" href=${href("/logs", { task: line.task.id })}>${line.task.label}</a>
+      <time datetime=${line.time} title=${line.time}>${moment(line.time)}</time>
+      <a class="colour-${line.task.colour}" tabindex="-1" title="Only this task" href=${href("/logs", { task: line.task.id, q, stderr, since })}>${line.task.label}</a>
       <span>${marks ? line.text.split(marks).map((part, index) => (index % 2 ? html`<mark>${part}</mark>` : part)) : line.text}</span>
-    </div>`, [line, marks]);
+    </div>`, [line, marks, q, stderr, since]);
 }
 
-function Log({ kind, target, query }) {
-  const log = useLog(kind, target);
+function Log({ kind, target, query, serviceIds, onTaskName }) {
+  const log = useLog({ [kind]: target, since: query.since }, serviceIds);
+  useEffect(() => onTaskName(log.firstTask?.label), [log.firstTask]);
   // While the user reads further up, the lines stay as they were.
   const [paused, setPaused] = useState(null);
   const [limit, setLimit] = useState(SHOWN_LINES);
@@ -149,63 +160,74 @@ function Log({ kind, target, query }) {
   };
 
   // The stream stays open and silent while a node, its engine or the leader is down, so outages are taken from the
-  // status.
-  const isOutage = ({ ID, Severity }) => (ID === "swarm/leader" ? Severity === "error" : log.nodeIds.has(ID.replace(/^node\//, "")));
+  // status. Any node may have saved logs.
+  const isOutage = ({ ID, Severity }) => {
+    if (ID === "swarm/leader") return Severity === "error";
+    const nodeId = ID.match(/^node\/([^/]+)(\/heartbeats)?$/)?.[1];
+    return nodeId && (Boolean(query.since) || log.nodeIds.has(nodeId));
+  };
   const outages = status.use().data?.Problems.filter(isOutage) ?? [];
-  const live = paused ? ["warning", "Paused"] : outages.length ? ["warning", "Incomplete"] : ["ok", "Following"];
+  const live = paused ? ["warning", "Paused"] : outages.length || log.warnings.length ? ["warning", "Incomplete"] : ["ok", "Following"];
   const [tone, state] = { live, ended: ["neutral", "Ended"], failed: ["error", "Not connected"] }[log.phase] ?? ["busy", "Connecting"];
   const words = kind === "stack" ? ["compose", "-p", target, "logs"] : ["service", "logs"];
+  const options = query.since ? ["--since", query.since] : [];
   return html`
     ${log.error && html`<p class="notice error" role="alert">${sentenceCase(log.error.message).replace(/\.$/, "")}. Trying again.</p>`}
-    ${log.warning && html`<p class="notice warning" role="status">${sentenceCase(log.warning)}</p>`}
+    ${log.warnings.map((text) => html`<p class="notice warning" role="status">${sentenceCase(text)}</p>`)}
+    ${log.isCut && html`<p class="notice" role="status">This log is cut: earlier lines are left out, also from the search. The command below prints all lines.</p>`}
     ${outages.length > 0 && html`<p class="notice warning" role="status">Lines may be missing. ${outages.map(({ Title }) => `${Title}. `)}<a href=${href("/")}>Open the status</a></p>`}
     <${Card} flush>
       <div class="table-bar log-bar">
-        <input type="search" placeholder="Search (press /), -word excludes" aria-label="Search the logs" value=${query.q ?? ""}
+        <input type="search" placeholder='Search (/): word "a phrase" -not' aria-label="Search the logs" value=${query.q ?? ""}
           onInput=${(event) => setQuery({ q: event.target.value })} />
         <label><input type="checkbox" checked=${Boolean(query.stderr)} onChange=${(event) => setQuery({ stderr: event.target.checked ? 1 : null })} /> Only stderr</label>
-        <span class="muted log-count">${found.length < kept.length && `${count(found.length)} of `}${kept.length === KEPT_LINES && "the last "}${plural(kept.length, "line")}</span>
+        <span class="muted log-count">${found.length < kept.length && `${count(found.length)} of `}${log.isCut && "the last "}${plural(kept.length, "line")}</span>
         <span role="status"><${Badge} tone=${tone}>${state}<//></span>
         <button type="button" class=${paused ? "primary" : ""} onClick=${toggle}>${paused ? "Follow" : "Pause"}</button>
       </div>
       <div class="log" ref=${box} role="log" aria-live="off" aria-label="Log lines" tabindex="0" onScroll=${onScroll}>
         ${found.length > limit && html`<button type="button" onClick=${showEarlier}>Show earlier lines</button>`}
-        <div class="log-lines">${found.slice(-limit).map((line) => html`<${Line} key=${line.key} line=${line} marks=${search.marks} />`)}</div>
-        ${!found.length && kept.length > 0 && html`<${Empty} title="No line matches">Change the search. The command below prints older lines too.<//>`}
+        <div class="log-lines">${found.slice(-limit).map((line) => html`<${Line} key=${line.key} line=${line} marks=${search.marks} query=${query} />`)}</div>
+        ${!found.length && kept.length > 0 && html`<${Empty} title="No line matches">Change the search, or choose a longer period.<//>`}
         ${!kept.length && log.phase === "live" && html`<${Empty} title="No output yet">Lines appear as tasks write them. If no task runs, the <a href=${href("/")}>status</a> says why.<//>`}
+        ${!kept.length && log.phase === "ended" && html`<${Empty} title="No lines" />`}
       </div>
     <//>
-    <${Command} text=${command("pyswarm", ...words, "--follow", ...(kind === "stack" ? [] : [target]))} />`;
+    <${Command} text=${command("pyswarm", ...words, ...options, "--follow", ...(kind === "stack" ? [] : [target]))} />`;
 }
 
 export function Logs({ query }) {
   useStylesheet("views/logs.css");
-  const services = useApi("/services", { on: (event) => event.Type === "service" && event.Action !== "update" }).data;
+  const { data: services, error } = useApi("/services", { on: (event) => event.Type === "service" && event.Action !== "update" });
   const kind = KINDS.find((each) => query[each]);
   const target = query[kind];
+  const [taskName, setTaskName] = useState();
+  const isFollowed = (service) => (kind === "stack" ? stackOf(service) === target : service.Spec.Name === target);
+  const serviceIds = services?.filter(isFollowed).map((service) => service.ID).sort().join();
   const names = {
-    stack: [...new Set(services?.map((service) => service.Spec.Labels?.["com.docker.stack.namespace"]).filter(Boolean))].sort(),
+    stack: [...new Set(services?.map(stackOf).filter(Boolean))].sort(),
     service: services?.map((service) => service.Spec.Name).sort() ?? [],
   };
   const chosen = kind ? `${kind}=${services?.find((service) => service.ID === target)?.Spec.Name ?? target}` : "";
   const isListed = Object.entries(names).some(([each, listed]) => listed.some((name) => `${each}=${name}` === chosen));
   const choose = (event) => {
     const [, each, name] = event.target.value.match(/^(\w+)=(.*)$/s);
-    go("/logs", { [each]: name, q: query.q });
+    go("/logs", { [each]: name, q: query.q, stderr: query.stderr, since: query.since });
   };
   const picker = html`
     <select class="log-source" aria-label="Source of the logs" value=${chosen} onChange=${choose}>
-      ${!isListed && html`<option value=${chosen} disabled>${kind ? `${capitalized(kind)} ${target}` : "Choose a source"}</option>`}
+      ${!isListed && html`<option value=${chosen} disabled>${kind ? `${capitalized(kind)} ${(kind === "task" && taskName) || target}` : "Choose a source"}</option>`}
       ${Object.entries(names).map(([each, listed]) => html`
         <optgroup label="${capitalized(each)}s">${listed.map((name) => html`<option value="${each}=${name}">${name}</option>`)}</optgroup>`)}
-    </select>`;
+    </select>
+    <${Choice} label="Period" name="since" value=${query.since ?? ""} options=${PERIODS} />`;
   const links = (each) => names[each].length > 0 && html`
     <${Card} title="${capitalized(each)}s">
       <p class="chips">${names[each].map((name) => html`<a key=${name} href=${href("/logs", { [each]: name })}>${name}</a>`)}</p>
     <//>`;
   return html`
     <${Page} title="Logs" actions=${kind && picker}>
-      ${kind ? html`<${Log} key="${kind} ${target}" kind=${kind} target=${target} query=${query} />`
+      ${kind && (services || error) ? html`<${Log} key="${kind} ${target} ${query.since}" kind=${kind} target=${target} query=${query} serviceIds=${serviceIds} onTaskName=${setTaskName} />`
       : !services ? html`<p class="loading" role="status">Loading…</p>`
       : services.length ? html`<p class="muted">Choose whose output to follow, from all nodes.</p>${links("stack")}${links("service")}`
       : html`<${Card}><${Empty} title="No services" command="pyswarm compose up">Deploy a project, and its output appears here.<//><//>`}

@@ -8,10 +8,10 @@ import { UsagePlots } from "../components/plot.js";
 import { Problems, useProblems } from "../components/problems.js";
 import { imageOf, isJob, modeOf, nameOf, ServiceState, ServiceTable, stackHref, stackOf, useServices } from "../components/services.js";
 import { Table } from "../components/table.js";
-import { Tasks, TaskState, useHostnames } from "../components/tasks.js";
+import { Tasks, TaskState, useTaskHosts } from "../components/tasks.js";
 import { inOrder, phaseOf, PHASES, UpdateSummary, useUpdate } from "../components/update.js";
 import { post } from "../lib/api.js";
-import { capitalized, command, sentenceCase, taskError } from "../lib/format.js";
+import { capitalized, command, sentenceCase, taskError, taskName } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useState } from "../lib/ui.js";
 
@@ -26,6 +26,24 @@ export function Services() {
     <//>`;
 }
 
+/** Warns if a change that follows `config`, the service's UpdateConfig or RollbackConfig, may stop all its tasks. */
+function Downtime({ service, config = { Parallelism: 1 } }) {
+  const running = service.ServiceStatus.RunningTasks;
+  const isAllAtOnce = running > 0 && (!config.Parallelism || config.Parallelism >= running);
+  return !isJob(service) && isAllAtOnce && config.Order !== "start-first" && html`
+    <p class="notice warning">${nameOf(service)} may be down until a new task is ready, as ${running > 1 ? "all its tasks are replaced at once" : "it has only one task"}.</p>`;
+}
+
+/** Warns that another rollback returns to the version that the last rollback has left, and says how that had failed. */
+function RolledBackVersion({ service }) {
+  const failed = useUpdate(service).data?.Slots.map((slot) => slot.Old).find((task) => task?.Error);
+  return html`
+    <p class="notice error">
+      The previous spec is the version that was rolled back <${Ago} time=${service.UpdateStatus.StartedAt} />.${" "}
+      ${failed ? `That version has failed: ${taskName(failed.Name)}: ${taskError(failed.Error)}` : "If that version has failed, it will probably fail again."}
+    </p>`;
+}
+
 function Actions({ service }) {
   const name = nameOf(service);
   const [replicas, setReplicas] = useState("");
@@ -35,14 +53,21 @@ function Actions({ service }) {
     ${service.Spec.Mode.Replicated && html`
       <${Action} label="Scale" title="Scale ${name}" done="Scaling ${name}." command=${command("pyswarm", "service", "scale", `${name}=${replicas}`)}
         onOpen=${() => setReplicas(service.Spec.Mode.Replicated.Replicas)} run=${change("scale", { Replicas: Number(replicas) })}>
-        <label>Replicas <input type="number" min="0" required autofocus value=${replicas} onInput=${(event) => setReplicas(event.target.value)} /></label>
+        <label>Replicas <input type="number" min="0" required autofocus value=${replicas}
+          onFocus=${(event) => event.target.select()} onInput=${(event) => setReplicas(event.target.value)} /></label>
+        ${replicas !== "" && !Number(replicas) && html`<p class="notice warning">Without replicas, ${name} is down.</p>`}
       <//>`}
     <${Action} label="Restart" title="Restart ${name}" danger=${isJob(service)} done="Restarting ${name}." command=${command("pyswarm", "service", "update", "--force", name)}
-      run=${change("restart")}>${isJob(service) ? "The job runs again from the start." : "Its tasks are replaced, as in a rolling update."}<//>
+      run=${change("restart")}>
+      <p>${isJob(service) ? "The job runs again from the start." : "Its tasks are replaced, as in a rolling update."}</p>
+      <${Downtime} service=${service} config=${service.Spec.UpdateConfig} />
+    <//>
     <${Action} label="Roll back" title="Roll back ${name}" danger done="Rolling back ${name}." command=${command("pyswarm", "service", "rollback", name)}
       disabled=${!service.PreviousSpec && "It has no previous spec"} basis=${JSON.stringify(service.PreviousSpec)}
       run=${change("rollback", { Version: service.Version.Index })}>
       <p>The service returns to its previous spec.</p>
+      ${service.UpdateStatus?.State.startsWith("rollback") && html`<${RolledBackVersion} service=${service} />`}
+      <${Downtime} service=${service} config=${service.PreviousSpec?.RollbackConfig} />
       ${service.PreviousSpec && html`<${Differences} from=${service.Spec} to=${service.PreviousSpec} />`}
     <//>`;
 }
@@ -86,10 +111,10 @@ export function ServiceDetails({ params: { ref } }) {
 }
 
 function Slots({ slots }) {
-  const hostname = useHostnames();
+  const { hostname, outage } = useTaskHosts();
   const cell = (task) => !task ? html`<span class="muted">–</span>` : html`
     <div class="toolbar">
-      <${TaskState} state=${task.State} desired=${task.DesiredState} />
+      <${TaskState} state=${task.State} desired=${task.DesiredState} outage=${outage(task)} />
       <span class="muted wide">${task.NodeID && `on ${hostname(task)}, `}<${Ago} time=${task.Since} /></span>
       ${task.NodeID && html`<a href=${href("/logs", { task: task.ID })}>Logs</a>`}
     </div>

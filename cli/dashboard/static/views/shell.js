@@ -54,12 +54,13 @@ async function openTerminal(element, signal, onLeave) {
 }
 
 /**
- * Sends the terminal's keys and size to the shell, one request at a time to keep their order. Returns a function that
- * stops this.
+ * Sends the terminal's keys and size to the shell, one request at a time to keep their order. `started` is a promise of
+ * the shell's ID, and keys that are typed before then wait for it. Returns a function that stops this.
  */
-function connectInput(terminal, id) {
+function connectInput(terminal, started) {
   const keys = [];
-  let queue = Promise.resolve();
+  let id;
+  let queue = started.then((value) => (id = value));
   // Errors are ignored here, as the end of the output reports a shell that is gone.
   const later = (send) => (queue = queue.then(send).catch(() => {}));
   const sendKeys = async () => {
@@ -85,7 +86,8 @@ function connectInput(terminal, id) {
 /** Runs a command in the terminal until its output ends, and returns its exit code. Throws if the connection broke. */
 async function run(terminal, body, signal, onStarted) {
   let head = "";
-  let id, disconnect;
+  let id, resolveId;
+  const disconnect = connectInput(terminal, new Promise((resolve) => (resolveId = resolve)));
   try {
     for await (let chunk of stream("/shell", { method: "POST", body, signal })) {
       if (!id) {
@@ -93,7 +95,7 @@ async function run(terminal, body, signal, onStarted) {
         head += new TextDecoder().decode(end < 0 ? chunk : chunk.subarray(0, end));
         if (end < 0) continue;
         id = JSON.parse(head).ID;
-        disconnect = connectInput(terminal, id);
+        resolveId(id);
         onStarted();
         chunk = chunk.subarray(end + 1);
       }
@@ -101,7 +103,7 @@ async function run(terminal, body, signal, onStarted) {
       await new Promise((resolve) => terminal.write(chunk, resolve));
     }
   } finally {
-    disconnect?.();
+    disconnect();
   }
   const ended = await get(`/shell/${id}`).catch(() => null);
   if (!ended || ended.Running) throw new Error("the connection to the command broke, or its task has stopped");
@@ -110,17 +112,24 @@ async function run(terminal, body, signal, onStarted) {
 
 function Session({ target, name }) {
   const [line, setLine] = useState("sh");
-  const [state, setState] = useState({});
+  const [state, setState] = useState({ phase: "loading" });
   const screen = useRef();
   const button = useRef();
   const held = useRef({ page: new AbortController() }).current;
   useEffect(() => {
-    button.current.focus();
+    // The terminal exists before the start, so that it can take the keys at once.
+    const onOpened = (terminal) => {
+      held.terminal = terminal;
+      setState({});
+    };
+    openTerminal(screen.current, held.page.signal, () => button.current.focus()).then(onOpened, (error) => setState({ phase: "loading", error }));
     return () => {
       held.request?.abort();
       held.page.abort();
     };
   }, []);
+
+  useEffect(() => void (state.phase || button.current.focus()), [state.phase]);
 
   const isOpen = state.phase === "starting" || state.phase === "running";
   async function submit(event) {
@@ -129,12 +138,9 @@ function Session({ target, name }) {
     const { signal } = (held.request = new AbortController());
     setState({ phase: "starting" });
     try {
-      held.terminal ??= await openTerminal(screen.current, held.page.signal, () => button.current.focus());
       held.terminal.reset();
-      const code = await run(held.terminal, { Target: target, Command: line }, signal, () => {
-        setState({ phase: "running" });
-        held.terminal.focus();
-      });
+      held.terminal.focus();
+      const code = await run(held.terminal, { Target: target, Command: line }, signal, () => setState({ phase: "running" }));
       setState({ phase: "ended", code });
     } catch (error) {
       setState({ phase: "ended", error: !signal.aborted && error });
@@ -153,7 +159,7 @@ function Session({ target, name }) {
     <${Card} flush>
       <form class="table-bar shell-bar" onSubmit=${submit}>
         <label>Command <input class="mono" value=${line} disabled=${isOpen} spellcheck=${false} onInput=${(event) => setLine(event.target.value)} /></label>
-        <button type="submit" ref=${button} class=${isOpen ? "" : "primary"}>${isOpen ? "Close" : "Start"}</button>
+        <button type="submit" ref=${button} disabled=${state.phase === "loading"} class=${isOpen ? "" : "primary"}>${isOpen ? "Close" : "Start"}</button>
         <span role="status"><${Badge} tone=${tone}>${text}<//></span>
         <span class="muted wide">Shift+Esc leaves the terminal. Leaving this page closes the shell.</span>
       </form>

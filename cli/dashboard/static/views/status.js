@@ -1,11 +1,12 @@
-// The first screen: what is broken, since when, why, and what to do.
+// The first screen: the hosts and stacks with their states, and what is broken, since when, why, and what to do.
 
 import { Icon } from "../components/icon.js";
 import { Canaries } from "../components/canaries.js";
 import { NewerImages } from "../components/newer_images.js";
 import { NotifyTargets } from "../components/notify_targets.js";
 import { RunningOperations } from "../components/operations.js";
-import { Card, Empty, Loaded, Page } from "../components/page.js";
+import { Overview } from "../components/overview.js";
+import { Loaded, Page } from "../components/page.js";
 import { Problems } from "../components/problems.js";
 import { Unprotected } from "../components/unprotected.js";
 import { status } from "../lib/api.js";
@@ -14,7 +15,9 @@ import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
 
 function Tile({ label, to, value, total, word }) {
-  const tone = value >= total ? "ok" : value ? "warning" : "error";
+  const known = value >= total ? "ok" : value ? "warning" : "error";
+  // Without a leader, the counts are only the last that this manager has heard of.
+  const tone = status.use().data.Stale && known === "ok" ? "neutral" : known;
   return html`
     <a class="card tile ${tone}" href=${href(to)}>
       <span class="label">${label}</span>
@@ -43,12 +46,6 @@ function ConditionList({ conditions = {} }) {
   return sentences.length > 0 && html`<p class="muted">${sentences.join(" ")}</p>`;
 }
 
-const NoProblems = ({ hasServices }) => html`
-  <${Card}>${hasServices
-    ? html`<${Empty} title="Nothing to do">A problem of a node, a tunnel, a service, a volume, a backup or a certificate appears here by itself.<//>`
-    : html`<${Empty} title="No services yet" command="pyswarm compose up">Deploy a Compose file from its directory.<//>`}
-  <//>`;
-
 export function Status() {
   const { data, error } = status.use();
   if (!data && error) return html`<${Page} title="Status" />`;
@@ -61,11 +58,11 @@ export function Status() {
           <${Tile} label="Services" to="/services" value=${Services.Healthy} total=${Services.Total} word="healthy" />
           <${Tile} label="Tasks" to="/services" value=${Tasks.Running} total=${Tasks.Desired} word="running" />
         </div>
+        <${Overview} />
         <${ConditionList} conditions=${Conditions} />
         <${RunningOperations} rows=${Operations} />
         <${Canaries} rows=${canaries} />
         <${Problems} problems=${problems} />
-        ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}
         <${Unprotected} rows=${unprotected} />
         <${NewerImages} rows=${newerImages} />

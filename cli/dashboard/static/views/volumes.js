@@ -4,8 +4,8 @@ import { Action } from "../components/action.js";
 import { stepProgress } from "../components/operations.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Ago, Badge } from "../components/parts.js";
-import { compare, Table } from "../components/table.js";
-import { lastBackup, usage } from "../components/volume_cells.js";
+import { compare, matches, Table } from "../components/table.js";
+import { CACHE, lastBackup, usage } from "../components/volume_cells.js";
 import { may, post, status, useApi, useSession } from "../lib/api.js";
 import { bytes, capitalized, command, duration, onHost, sentenceCase } from "../lib/format.js";
 import { href } from "../lib/router.js";
@@ -18,6 +18,7 @@ const STATE_TONES = { running: "busy", aborting: "warning", completed: "ok", fai
 
 const refOf = (volume) => onHost(volume.Pyswarm.Hostname, volume.Name);
 const slotsOf = (volume) => volume.Pyswarm.Claims.map((claim) => [claim.ServiceID, claim.Slot ? `${claim.ServiceName}.${claim.Slot}` : claim.ServiceName]);
+const searchTextOf = (volume) => `${refOf(volume)} ${slotsOf(volume).map(([, name]) => name).join(" ")}`;
 const isRunning = (operation) => operation.State === "running" || operation.State === "aborting";
 const shortName = (name) => (/^[0-9a-f]{64}$/.test(name) ? name.slice(0, 12) : name);
 
@@ -39,7 +40,8 @@ function standby({ Pyswarm: { Standby } }) {
   return html`<${Badge} tone=${Standby.Warnings ? "warning" : "ok"}>${Standby.Hostname}, ${duration(Standby.Age)} old<//>`;
 }
 
-function copyElsewhere({ Pyswarm: { Protection } }) {
+function copyElsewhere({ Pyswarm: { Protection, Settings } }) {
+  if (Settings?.IsCache && !Protection?.Copies) return CACHE;
   if (!Protection) return NONE;
   const { Copies, Problem } = Protection;
   const tone = Problem ? "warning" : Copies ? "ok" : "busy";
@@ -61,7 +63,7 @@ function VolumeList({ data, operations }) {
   const notices = [...new Set([...data.Warnings, ...problems].filter(Boolean))];
   // These columns are left out without a leader, as only the leader knows their values.
   const measured = status.use().data?.Stale ? [] : [
-    { title: "Usage", sort: ({ Pyswarm: { Usage } }) => Usage?.UsedBytes / Usage?.SizeBytes || null, cell: usage },
+    { title: "Usage", wide: true, sort: ({ Pyswarm: { Usage } }) => Usage?.UsedBytes / Usage?.SizeBytes || null, cell: usage },
     { title: "Last backup", sort: (volume) => Date.parse(volume.Pyswarm.LastBackupAt) || null, cell: lastBackup },
     { title: "Standby", wide: true, cell: standby },
     { title: "Copy elsewhere", wide: true, cell: copyElsewhere },
@@ -80,7 +82,7 @@ function VolumeList({ data, operations }) {
     ${notices.length > MAX_NOTICES && html`<p class="muted">And ${notices.length - MAX_NOTICES} more warnings, which <code>pyswarm volume ls</code> prints.</p>`}
     <${Card} flush>
       <${Table} label="volumes" rows=${rows} rowKey=${(volume) => `${volume.Pyswarm.NodeID}/${volume.Name}`} columns=${columns}
-        search=${(volume) => `${refOf(volume)} ${slotsOf(volume).map(([, name]) => name).join(" ")}`}
+        search=${searchTextOf}
         empty=${html`
           <${Empty} title="No volumes" command="pyswarm service update --mount-add type=volume,source=data,target=/data SERVICE">
             A volume is created when a service first mounts it.
@@ -106,11 +108,11 @@ function trigger(backup) {
 }
 
 const BACKUP_COLUMNS = [
-  { title: "Volume", sort: (backup) => backup.Volume, cell: (backup) => onHost(backup.Hostname, shortName(backup.Volume)) },
+  { title: "Volume", sort: (backup) => backup.Volume, cell: (backup) => html`<span class="name">${onHost(backup.Hostname, shortName(backup.Volume))}</span>` },
   { title: "Created", sort: (backup) => Date.parse(backup.CreatedAt), cell: (backup) => html`<${Ago} time=${backup.CreatedAt} />` },
   { title: "Size", numeric: true, sort: (backup) => backup.SizeBytes, cell: (backup) => bytes(backup.SizeBytes) },
   { title: "Added", numeric: true, wide: true, sort: (backup) => backup.AddedBytes, cell: (backup) => bytes(backup.AddedBytes) },
-  { title: "Store", sort: (backup) => backup.Store, cell: (backup) => [backup.Store, ...(backup.Hosts ?? []).slice(1)].join(", ") },
+  { title: "Store", wide: true, sort: (backup) => backup.Store, cell: (backup) => [backup.Store, ...(backup.Hosts ?? []).slice(1)].join(", ") },
   { title: "Trigger", wide: true, cell: trigger },
   { title: "Verified", wide: true, cell: (backup) => (backup.VerifiedAt ? html`<${Ago} time=${backup.VerifiedAt} />` : NONE) },
   { title: "ID", wide: true, cell: (backup) => html`<code>${backup.ID.slice(0, 12)}</code>` },
@@ -135,8 +137,9 @@ export function Volumes({ query }) {
   const backups = useApi("/pyswarm/backups", { on });
   const operations = useApi("/pyswarm/operations", { on, everyMs: 2000 }).data ?? [];
   const shown = noteworthy(operations);
-  const words = (query.q ?? "").toLowerCase().split(/\s+/);
-  const matches = (backup) => words.every((word) => onHost(backup.Hostname, backup.Volume).toLowerCase().includes(word));
+  // A backup is also found by the services that use its volume.
+  const texts = new Map(volumes.data?.Volumes.map((volume) => [refOf(volume), searchTextOf(volume)]));
+  const isFound = ({ Hostname, Volume }) => matches(query.q ?? "", texts.get(onHost(Hostname, Volume)) ?? onHost(Hostname, Volume));
   return html`
     <${Page} title="Volumes">
       ${mayList
@@ -149,7 +152,7 @@ export function Volumes({ query }) {
       <${Card} flush title="Backups">
         <${Loaded} result=${backups}>${(data) => html`
           <${Table} label="backups" rowKey=${(backup) => backup.ID} columns=${BACKUP_COLUMNS}
-            rows=${data.filter(matches).sort((a, b) => Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt))}
+            rows=${data.filter(isFound).sort((a, b) => Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt))}
             empty=${html`
               <${Empty} title=${data.length ? "No backups match the filter" : "No backups"} command="pyswarm volume update VOLUME --backup-every 6h --backup-max-pause 30s">
                 Choose Back up beside a volume, or give it a schedule. A plain or xfs volume pauses its tasks for each backup, for at most that long.
