@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-api bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -165,6 +165,9 @@ bench-services: setup ## Measure services, beside Docker Swarm
 	@$(PY) benchmarks/services.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) \
 		$(if $(REPLICAS),--replicas $(REPLICAS)) $(if $(HOSTS),--hosts $(HOSTS)) \
 		$(if $(SYSTEMS),--systems $(SYSTEMS))
+
+bench-api: setup ## Measure everyday requests, commands and logs, beside Docker Swarm
+	@$(PY) benchmarks/api.py $(if $(ONLY),--only $(ONLY)) $(if $(REPEAT),--repeat $(REPEAT)) $(if $(SERVICES),--services $(SERVICES))
 
 bench-growth: setup ## Measure what one more task costs a host that has many, and what an idle host with 80 tasks uses
 	@$(PY) benchmarks/services.py --only growth

@@ -25,7 +25,7 @@ def environment(host: str) -> dict[str, str]:
     return {**variables, "PATH": path, "DOCKER_HOST": host, "PYSWARM_HOST": host, "DOCKER_CONFIG": "/nonexistent"}
 
 
-def _installed_client(folder: Path) -> list[str]:
+def installed_client(folder: Path) -> list[str]:
     """Returns the command of a client that starts like an installed one. The checkout's own first loads the import
     hook of an editable installation, which users do not have."""
     venv.create(folder, symlinks=True)
@@ -37,7 +37,7 @@ def _installed_client(folder: Path) -> list[str]:
 def bench_clients(cluster: Cluster, repeat: int) -> dict[str, Any]:
     """Measures wall and processor time of ``service ls`` with some services, for both clients in turn."""
     with tempfile.TemporaryDirectory() as folder:
-        return _compare(cluster, repeat, {"pyswarm": _installed_client(Path(folder)), "docker": ["docker"]})
+        return _compare(cluster, repeat, {"pyswarm": installed_client(Path(folder)), "docker": ["docker"]})
 
 
 def _compare(cluster: Cluster, repeat: int, commands: dict[str, list[str]]) -> dict[str, Any]:

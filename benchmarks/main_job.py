@@ -19,7 +19,6 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmark
 
 import clients  # noqa: E402 - the folders above are not packages
 import images  # noqa: E402
-import logs  # noqa: E402
 import mesh  # noqa: E402
 import names  # noqa: E402 - the folders above are not packages
 import shells  # noqa: E402
@@ -132,7 +131,6 @@ def main() -> None:
             "failover",
             "lost",
             "resources",
-            "logs",
             "shells",
             "images",
             "clients",
@@ -153,7 +151,6 @@ def main() -> None:
             "names": lambda: names.bench_names(cluster, NETWORK, args.repeat),
             "vip": lambda: names.bench_vip(cluster, NETWORK, args.repeat),
             "mesh": lambda: mesh.bench_mesh(cluster, args.repeat),
-            "logs": lambda: logs.bench_logs(cluster, args.repeat),
             "shells": lambda: shells.bench_shells(cluster, args.repeat),
             "images": lambda: images.bench_images(cluster, args.repeat),
             "clients": lambda: clients.bench_clients(cluster, args.repeat),

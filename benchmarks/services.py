@@ -38,8 +38,8 @@ from storebench.run import interruptible  # noqa: E402
 HOSTS = 4
 CERTIFIED_AGENTS = 100
 Part = Callable[[Turn], None]
-#: This part has one host, and a service of half the size.
-ON_ONE_HOST: dict[str, Part] = {"single": bench_rotate}
+#: These parts have one host, and a service of half the size.
+ON_ONE_HOST: dict[str, Part] = {"single": bench_rotate, "limit": bench_create}
 #: These parts share a cluster of ``HOSTS`` hosts, and run in this order.
 ON_SEVERAL_HOSTS: dict[str, Part] = {
     "idle": bench_idle,

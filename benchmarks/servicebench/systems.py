@@ -19,7 +19,8 @@ MANAGERS = 3
 ENCRYPTED = "encrypted"
 #: The systems that can be measured: this checkout, Docker Swarm, and the previous release.
 SYSTEMS = ("pyswarm", "swarm", ENCRYPTED, PREVIOUS.version)
-_ENGINE_OPTIONS = ("--engine", "26", "--stock")
+#: The options of ``lab up`` for engine 26 with its default settings.
+ENGINE_OPTIONS = ("--engine", "26", "--stock")
 _STARTED_AT_ONCE = 6
 
 
@@ -58,7 +59,7 @@ def cluster_of(system: str, hosts: int) -> Iterator[Cluster]:
         lab.down()
         with daemons_of(system if system == PREVIOUS.version else THIS_CHECKOUT):
             for count in (*range(_STARTED_AT_ONCE, hosts, _STARTED_AT_ONCE), hosts):
-                lab.up(count, *_ENGINE_OPTIONS, engines_only=system == "swarm")
+                lab.up(count, *ENGINE_OPTIONS, engines_only=system == "swarm")
         if system == "swarm":
             cluster: Cluster = DockerSwarm(lab, hosts, managers)
             cluster.form()
@@ -79,16 +80,18 @@ def both_systems(
     outside: int = 0,
     prefixes: tuple[str, str] = ("bserv", "bswarm"),
     managers: int = MANAGERS,
+    options: Sequence[str] = (),
 ) -> Iterator[Systems]:
     """Makes both clusters, with the network of the services, and takes them down afterwards.
 
-    ``outside`` is a number of further hosts in the first lab that are in no cluster.
+    ``outside`` is a number of further hosts in the first lab that are in no cluster. ``options`` are options
+    of ``lab up``.
     """
     with ExitStack() as stack:
         labs = [stack.enter_context(Lab(prefix)) for prefix in prefixes]
         for lab, more in zip(labs, (outside, 0), strict=True):
             lab.down()
-            lab.up(hosts + more, engines_only=lab is labs[1])
+            lab.up(hosts + more, *options, engines_only=lab is labs[1])
         systems = Systems(Cluster(labs[0], hosts, managers), DockerSwarm(labs[1], hosts, managers))
         systems.pyswarm.form()
         systems.swarm.form()

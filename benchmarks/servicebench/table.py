@@ -38,6 +38,10 @@ class SampleTable:
         """The number of rounds that were measured."""
         return max(len(values) for row in self.samples.values() for values in row.values())
 
+    def median(self, what: str, system: str) -> float:
+        """Returns the median of a system's rounds in a row."""
+        return statistics.median(self.samples[what][system])
+
     def rows(self) -> list[list[str]]:
         """Returns the heading and the rows, which end with the ratios of this checkout's median to the others."""
         peers = sorted({system for row in self.samples.values() for system in row} - {"pyswarm"})

@@ -22,15 +22,20 @@ def request(
     socket_path: str, method: str, path: str, body: object = None, timeout_s: float = 20.0
 ) -> tuple[int, Any]:
     """Sends one request. Returns the status and the decoded JSON (None when there is no body). Raises OSError."""
+    status, text = raw_request(socket_path, method, path, body, timeout_s)
+    try:
+        return status, json.loads(text) if text else None
+    except json.JSONDecodeError:
+        return status, text.decode(errors="replace")
+
+
+def raw_request(socket_path: str, method: str, path: str, body: object, timeout_s: float) -> tuple[int, bytes]:
+    """Sends one request. Returns the status and the response's bytes. Raises OSError."""
     connection = _UnixConnection(socket_path, timeout_s)
     try:
         payload = None if body is None else json.dumps(body)
         connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
         response = connection.getresponse()
-        text = response.read()
-        try:
-            return response.status, json.loads(text) if text else None
-        except json.JSONDecodeError:
-            return response.status, text.decode(errors="replace")
+        return response.status, response.read()
     finally:
         connection.close()

@@ -1,0 +1,78 @@
+"""Times the commands that Docker Swarm lacks at a small and a tenfold size, to show how their time grows."""
+
+import json
+import tempfile
+from functools import partial
+from pathlib import Path
+
+from figures_page import quantity
+from servicebench.operations import IMAGE, remove_service
+from servicebench.table import SampleTable
+
+from apibench.logs import start_talker
+from apibench.rig import Rig
+
+_SERVICES_PER_SAVED_LOG = 5
+_SAVED_LINES = 1_000
+_DEPLOY = "stack deploy --detach --resolve-image never -c"
+
+
+def bench_growth(rig: Rig, services: int) -> SampleTable:
+    """Times the commands for a stack of so many services without tasks, and removes the stack afterwards."""
+    table, stack = SampleTable(), f"grown{services}"
+    with tempfile.TemporaryDirectory() as folder:
+        former, present = (_write_stack_file(Path(folder), services, revision) for revision in (1, 2))
+        for system in rig.clusters:
+            for file in (former, present):
+                _command_s(rig, f"{_DEPLOY} {file} {stack}", system)
+                rig.settle(system)
+        rig.compare(
+            table, "`stack deploy` without a change", partial(_command_s, rig, f"{_DEPLOY} {present} {stack}")
+        )
+        for title, command in {
+            "`stack diff` of all services": f"stack diff --resolve-image never -c {former} {stack}",
+            "`stack history`": f"stack history {stack}",
+            "`stack rollback --dry-run`": f"stack rollback --dry-run {stack} 1",
+            "`status`": "status",
+        }.items():
+            rig.compare(table, title, partial(_command_s, rig, command), ["pyswarm"])
+    for system in rig.clusters:
+        _command_s(rig, f"stack rm {stack}", system)
+        rig.settle(system)
+    _bench_saved_logs(rig, table, max(1, services // _SERVICES_PER_SAVED_LOG))
+    return table
+
+
+def growth_rows(tables: dict[int, SampleTable]) -> list[list[str]]:
+    """Returns a table with the medians at both sizes, and their ratio. ``tables`` has the samples by size."""
+    small, large = tables.values()
+    rows = [["", *(f"{services} services" for services in tables), "Ratio"]]
+    for what, systems in small.samples.items():
+        for system in systems:
+            small_ms, large_ms = small.median(what, system), large.median(what, system)
+            title = what if system == "pyswarm" else f"{what}, Docker Swarm"
+            rows.append([title, quantity(small_ms, "ms"), quantity(large_ms, "ms"), f"{large_ms / small_ms:.2f}"])
+    return rows
+
+
+def _command_s(rig: Rig, command: str, system: str) -> float:
+    return rig.command_s(system, *command.split())
+
+
+def _write_stack_file(folder: Path, services: int, revision: int) -> Path:
+    service = {"image": IMAGE, "environment": {"REVISION": str(revision)}, "deploy": {"replicas": 0}}
+    file = folder / f"{revision}.yaml"
+    file.write_text(json.dumps({"version": "3.8", "services": {f"app{n}": service for n in range(services)}}))
+    return file
+
+
+def _bench_saved_logs(rig: Rig, table: SampleTable, tasks: int) -> None:
+    cluster, name = rig.clusters["pyswarm"], f"removed{tasks}"
+    start_talker(cluster, name, tasks, _SAVED_LINES)
+    remove_service(cluster, name)
+    rig.settle("pyswarm")
+
+    def read_s(system: str) -> float:
+        return rig.command_s(system, "service", "logs", "--since", "1h", name, lines=tasks * _SAVED_LINES)
+
+    rig.compare(table, "`service logs --since` of removed tasks", read_s, ["pyswarm"])
