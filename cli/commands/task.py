@@ -14,7 +14,7 @@ from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.tasks.running import node_names
 from pyswarm.cli.tasks.states import extras_of, slot_of
-from pyswarm.cli.tasks.table import history_lines
+from pyswarm.cli.tasks.table import fetch_services_of, history_lines
 from pyswarm.common.services.task_texts import split_note
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def inspect(client: Client, tasks: tuple[str, ...], form: str | None, pretty: bo
         print_inspected(tasks, lambda ref: client.one("tasks", ref), form, "task")
         return
     found = [client.one("tasks", ref) for ref in tasks]
-    services = {s["ID"]: s["Spec"]["Name"] for s in client.listed("services")}
+    services = {s["ID"]: s["Spec"]["Name"] for s in fetch_services_of(client, found)}
     nodes = node_names(client)
     for task in found:
         emit_lines(pretty_task(task, services, nodes, datetime.now(UTC)))

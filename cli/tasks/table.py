@@ -21,7 +21,7 @@ from pyswarm.cli.tasks.states import extras_of, has_ended, is_live, is_paused, o
 from pyswarm.common.causes import NodeCause
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node, Task
+    from pyswarm.cli.api.types.objects import Node, Service, Task
 
 COLUMNS = {
     "ID": "ID", "Name": "NAME", "Image": "IMAGE", "Node": "NODE", "DesiredState": "DESIRED STATE",
@@ -35,6 +35,8 @@ _OPTIONS = (
     click.option("-q", "--quiet", is_flag=True, help="Only display task IDs"),
 )
 _MAX_ERROR_CHARS = 30
+#: The most services that a request names. The list of all services keeps the URL short instead.
+_MAX_IDS_IN_FILTER = 100
 
 
 def task_options(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -91,6 +93,12 @@ def _shown_error(text: str, no_trunc: bool) -> str:
     return f'"{text}"'
 
 
+def fetch_services_of(client: Client, tasks: Iterable[Task]) -> list[Service]:
+    """Fetches the services of the tasks. If those are many, the result has all other services too."""
+    ids = sorted({task["ServiceID"] for task in tasks})
+    return client.listed("services", {"id": ids} if len(ids) <= _MAX_IDS_IN_FILTER else None)
+
+
 def print_tasks(
     client: Client, tasks: Iterable[Task], *, no_trunc: bool, quiet: bool, no_resolve: bool, form: str | None
 ) -> None:
@@ -105,7 +113,7 @@ def print_tasks(
     canaries: set[tuple[str, str]] = set()
     found = list(tasks)
     if not no_resolve and found:
-        services = client.listed("services")
+        services = fetch_services_of(client, found)
         names = {s["ID"]: s["Spec"]["Name"] for s in services}
         canaries = {(s["ID"], slot) for s in services if awaits_promotion(s) for slot in canary_slots(s)}
         listed = client.listed("nodes")
