@@ -16,6 +16,7 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.gateway import versions
 from pyswarm.gateway.auth.rights import USER, RoleRefused, require_role
 from pyswarm.gateway.backend import ASKED, BACKEND, OFFERED, Backend, error_response
+from pyswarm.gateway.docker_json.task_cache import TaskCache
 from pyswarm.gateway.header_limit import HeaderLimitConnection
 from pyswarm.gateway.routes import (
     backup,
@@ -129,6 +130,7 @@ def make_app(backend: Backend) -> web.Application:
     app[BACKEND] = backend
     app[user_containers.EXECS] = {}
     app[events.WATCHERS] = Quota(EVENT_WATCHERS)
+    app[services.TASK_CACHE] = TaskCache(backend.clock)
     app.on_response_prepare.append(_headers)
     app.on_shutdown.append(_stop)
     app.router.add_route("*", "/{tail:.*}", _Router().answer)

@@ -1,9 +1,8 @@
 """The endpoints ``/services`` and ``/tasks`` of Docker's API."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from functools import partial
 
 from aiohttp import web
 
@@ -11,8 +10,8 @@ from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.security.registry_auth import AUTH_HEADER
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Network, Service, ServiceSpec, ServiceStatus, Task
-from pyswarm.gateway.backend import ASKED, BACKEND, Route, encode, flag, json_response, version_of
+from pyswarm.common.types import Network, Service, ServiceSpec, ServiceStatus
+from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag, json_response, version_of
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.gateway.docker_json.bridge_ids import on_engine_networks
@@ -20,6 +19,7 @@ from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.image_requests import names_image
 from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api, with_fixed_addresses
 from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
+from pyswarm.gateway.docker_json.task_cache import TaskCache
 from pyswarm.gateway.docker_json.views import Json
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import Filters
@@ -32,8 +32,10 @@ _TEMPLATE_API = (1, 25)
 _OBJECTS_PER_TURN = 100
 _CONTENT_TYPE = "application/json"
 
-#: A list in consecutive parts, each with objects in the JSON that clients see.
-Parts = AsyncGenerator[Iterable[Json], None]
+TASK_CACHE = web.AppKey("task_cache", TaskCache)
+
+#: A list in consecutive parts, each with one or more objects in JSON, which commas separate.
+Parts = AsyncGenerator[bytes, None]
 
 
 async def _list_response(request: web.Request, parts: Parts) -> web.StreamResponse:
@@ -43,29 +45,18 @@ async def _list_response(request: web.Request, parts: Parts) -> web.StreamRespon
     Only a response of several parts is chunked. If a later part cannot be fetched, the connection breaks off,
     which clients notice.
     """
-    first = await anext(parts, ())
-    following = await anext(parts, None)
-    if following is None:
-        return web.Response(body=b"[" + await _encoded(first) + b"]\n", content_type=_CONTENT_TYPE)
+    first = await anext(parts, b"")
+    second = await anext(parts, None)
+    if second is None:
+        return web.Response(body=b"[" + first + b"]\n", content_type=_CONTENT_TYPE)
     response = web.StreamResponse(headers={"Content-Type": _CONTENT_TYPE})
     response.enable_chunked_encoding()
     await response.prepare(request)
-    await response.write(b"[" + await _encoded(first))
-    while following is not None:
-        if encoded := await _encoded(following):
-            await response.write(b"," + encoded)
-        following = await anext(parts, None)
+    await response.write(b"[" + first + b"," + second)
+    async for part in parts:
+        await response.write(b"," + part)
     await response.write_eof(b"]\n")
     return response
-
-
-async def _encoded(views: Iterable[Json]) -> bytes:
-    pieces: list[bytes] = []
-    for view in views:
-        pieces.append(encode(view))
-        if len(pieces) % _OBJECTS_PER_TURN == 0:
-            await asyncio.sleep(0)
-    return b",".join(pieces)
 
 
 def _shown(request: web.Request, view: Json) -> Json:
@@ -185,26 +176,27 @@ async def tasks(request: web.Request) -> web.StreamResponse:
     control = await backend.reader(request, info)
     if "node" in wanted:
         wanted["node"] = [info.node_id if ref == "self" else ref for ref in wanted["node"]]
-    async with aclosing(_task_views(control, wanted)) as parts:
+    async with aclosing(_task_parts(control, wanted, request.app[TASK_CACHE])) as parts:
         return await _list_response(request, parts)
 
 
-async def _task_views(control: ControlClient, wanted: Filters) -> Parts:
-    async with aclosing(control.tasks_in_parts(wanted)) as parts:
-        async for found in parts:
-            yield map(partial(views.task, networks=await _networks(control, found)), found)
+async def _task_parts(control: ControlClient, wanted: Filters, cache: TaskCache) -> Parts:
+    async with aclosing(control.encoded_tasks(wanted)) as pages:
+        async for page in pages:
+            convert = cache.converter(await _networks(control) if page else {})
+            for start in range(0, len(page), _OBJECTS_PER_TURN):
+                yield b",".join(map(convert, page[start : start + _OBJECTS_PER_TURN]))
+                await asyncio.sleep(0)
 
 
 async def task(request: web.Request) -> web.Response:
     """Shows a task."""
     control = await request.app[BACKEND].control()
     found = await control.get_task(request.match_info["ref"])
-    return json_response(views.task(found, await _networks(control, [found])))
+    return json_response(views.task(found, await _networks(control) if found.networks else {}))
 
 
-async def _networks(control: ControlClient, found: Iterable[Task]) -> dict[str, Network]:
-    if not any(task.networks for task in found):
-        return {}
+async def _networks(control: ControlClient) -> dict[str, Network]:
     return {network.id: network for network in await control.list_networks()}
 
 

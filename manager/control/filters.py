@@ -6,6 +6,7 @@ refused, as a typing error would otherwise list everything.
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
 from typing import Any, Final, TypeVar
 
 from pyswarm.common.docker.secrets_configs import FileKind
@@ -111,7 +112,9 @@ def _passing(view: View, objects: Iterable[T], known: Mapping[str, _Build[T]], f
             )
         if values:
             predicates.append(known[name](view, values))
-    return sorted((o for o in objects if all(p(o) for p in predicates)), key=lambda o: (o.created_at, o.id))
+    for passes in predicates:
+        objects = filter(passes, objects)
+    return sorted(objects, key=attrgetter("created_at", "id"))
 
 
 def _prefix(read: Callable[[T], str]) -> _Build[T]:

@@ -141,15 +141,15 @@ class BaseClient:
         return _decode(reply, of)
 
     async def _list(self, kind: str, filters: Filters | None, of: type[T]) -> list[T]:
-        async with aclosing(self._parts(kind, filters, of)) as parts:
-            return [obj async for part in parts for obj in part]
+        async with aclosing(self._pages(kind, filters)) as pages:
+            return [msgspec.msgpack.decode(data, type=of) async for page in pages for data in page]
 
-    async def _parts(self, kind: str, filters: Filters | None, of: type[T]) -> AsyncGenerator[list[T], None]:
-        """Yields the objects of a ``kind`` that match ``filters``, one page at a time."""
+    async def _pages(self, kind: str, filters: Filters | None) -> AsyncGenerator[Sequence[bytes], None]:
+        """Yields the objects of a ``kind`` that match ``filters`` as MessagePack, one page at a time."""
         request = pb.ListRequest(kind=kind, filters=filter_values(filters), stale=self._stale)
         while True:
             reply = await self.call(calls.LIST, request)
-            yield _decode_list(reply, of)
+            yield reply.objects
             if not reply.next:
                 return
             request.after = reply.next

@@ -140,11 +140,11 @@ class ControlClient(BaseClient):
         """
         return await self._list("task", filters, Task)
 
-    def tasks_in_parts(self, filters: Filters | None = None) -> AsyncGenerator[list[Task], None]:
-        """Yields the tasks that match ``filters`` one page at a time, as all tasks of a large swarm take up
-        gigabytes.
+    def encoded_tasks(self, filters: Filters | None = None) -> AsyncGenerator[Sequence[bytes], None]:
+        """Yields the tasks that match ``filters`` as MessagePack, one page at a time, as all tasks of a large
+        swarm take up gigabytes.
         """
-        return self._parts("task", filters, Task)
+        return self._pages("task", filters)
 
     async def get_network(self, ref: str) -> Network:
         return await self._get("network", ref, Network)

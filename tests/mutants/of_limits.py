@@ -88,4 +88,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "",
         "unit/manager/consensus/raft/test_applier.py::test_the_loop_runs_between_large_entries",
     ),
+    safeguard(
+        "task-cache-grows",
+        "the gateway's cache of listed tasks has a limited size",
+        "TaskCache._keep",
+        "<= self._room_bytes",
+        "> 0",
+        "unit/gateway/test_task_cache.py::test_the_memory_is_limited_to_two_generations",
+    ),
 )

@@ -114,4 +114,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/access/users/test_confined_stacks.py"
         "::test_an_operators_sidecar_gets_no_network_that_an_admin_gives_its_owner",
     ),
+    safeguard(
+        "cached-task-shows-other-networks",
+        "a cached task is shown only with the networks that its caller sees now",
+        "TaskCache.converter",
+        "entry is None or entry.networks != encoded_networks(entry.network_ids)",
+        "entry is None",
+        "component/gateway/test_task_cache.py::test_what_an_admin_has_listed_is_not_shown_to_other_users",
+    ),
 )

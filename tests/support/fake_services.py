@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.errors import (
@@ -254,9 +255,9 @@ class FakeServices(FakeFiles):
             )
         ]
 
-    async def tasks_in_parts(self, filters: Any = None) -> AsyncGenerator[list[Task], None]:
-        """Yields the tasks in parts of ``part_size``."""
-        found = await self.list_tasks(filters)
+    async def encoded_tasks(self, filters: Any = None) -> AsyncGenerator[list[bytes], None]:
+        """Yields the tasks as MessagePack, in parts of ``part_size``."""
+        found = [msgspec.msgpack.encode(task) for task in await self.list_tasks(filters)]
         for start in range(0, len(found), self.part_size) or (0,):
             yield found[start : start + self.part_size]
 

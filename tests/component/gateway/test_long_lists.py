@@ -7,6 +7,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 from support.gateway_fakes import running_gateway
 from support.managers import TestCluster, running_cluster
@@ -53,7 +54,8 @@ async def test_more_tasks_than_one_message_may_have_are_listed() -> None:
         await fill(cluster)
         client = cluster.client(manager=1)  # which forwards to the leader
         sizes, seen = [], set()
-        async for part in client.tasks_in_parts({"node": ["host"]}):
+        async for page in client.encoded_tasks({"node": ["host"]}):
+            part = [msgpack.decode(data, type=Task) for data in page]
             sizes.append(sum(len(task.spec.container_spec.env[0]) for task in part))
             seen |= {task.id for task in part}
         assert len(seen) == TASKS
@@ -77,12 +79,12 @@ async def test_a_list_of_several_parts_is_one_answer(api: Api) -> None:
 
 
 async def test_a_list_that_breaks_off_is_not_taken_for_a_whole_one(api: Api) -> None:
-    async def breaking(_filters: object = None) -> AsyncIterator[list[Task]]:
-        yield [Task(id="1")]
-        yield [Task(id="2")]
+    async def breaking(_filters: object = None) -> AsyncIterator[list[bytes]]:
+        yield [msgpack.encode(Task(id="1"))]
+        yield [msgpack.encode(Task(id="2"))]
         await asyncio.sleep(0)
         raise Unavailable("the manager is gone")
 
-    api.rig.control.tasks_in_parts = breaking
+    api.rig.control.encoded_tasks = breaking
     with pytest.raises(aiohttp.ClientError):
         await api.raw("GET", "/tasks")
