@@ -53,8 +53,14 @@ async def _list_response(request: web.Request, parts: Parts) -> web.StreamRespon
     response.enable_chunked_encoding()
     await response.prepare(request)
     await response.write(b"[" + first + b"," + second)
-    async for part in parts:
-        await response.write(b"," + part)
+    try:
+        async for part in parts:
+            await response.write(b"," + part)
+    except Exception:
+        # Otherwise the error's response would be written into the list, on a connection that stays open.
+        if request.transport is not None:
+            request.transport.close()
+        raise
     await response.write_eof(b"]\n")
     return response
 
