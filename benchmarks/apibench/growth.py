@@ -34,6 +34,7 @@ def bench_growth(rig: Rig, services: int) -> SampleTable:
             "`stack history`": f"stack history {stack}",
             "`stack rollback --dry-run`": f"stack rollback --dry-run {stack} 1",
             "`status`": "status",
+            "`timeline`": "timeline",
         }.items():
             rig.compare(table, title, partial(_command_s, rig, command), ["pyswarm"])
     for system in rig.clusters:
