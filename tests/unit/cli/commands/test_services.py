@@ -6,13 +6,14 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.commands.service import table as service_table
-from pyswarm.cli.commands.service.logs import _slot, _width
+from pyswarm.cli.commands.service.logs import _number, _width
 from pyswarm.cli.commands.service.pretty import pretty_service
 from pyswarm.cli.commands.service.update import not_there
 from pyswarm.cli.commands.task import pretty_task
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.mode import scaled, updated_mode
 from pyswarm.cli.tasks import table as task_table
+from pyswarm.cli.tasks.states import slot_of
 from pyswarm.cli.tasks.why import why_lines
 
 NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
@@ -82,9 +83,10 @@ def test_an_update_may_change_how_many_run_at_once() -> None:
 class Cluster:
     """Two nodes and two services."""
 
-    def listed(self, kind: str) -> list[Any]:
+    def listed(self, kind: str, filters: Any = None) -> list[Any]:
         if kind == "services":
-            return [{"ID": "s1", "Spec": {"Name": "web"}}, {"ID": "s2", "Spec": {"Name": "job"}}]
+            names = {"s1": "web", "s2": "job"}
+            return [{"ID": service_id, "Spec": {"Name": names[service_id]}} for service_id in filters["id"]]
         status = {"State": "ready"}
         return [
             {"ID": f"n{n}", "Spec": {}, "Description": {"Hostname": f"h{n}"}, "Status": status} for n in (1, 2)
@@ -166,9 +168,9 @@ def test_log_lines_are_padded_for_the_slots_of_jobs() -> None:
     spec = {"Mode": {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": 100}}}
     assert _width("services", {"Spec": spec}) == 2
     assert _width("services", {"Spec": {"Mode": {"Global": {}}}}) == 1
-    assert _slot(task("a", "s1")) == "0"
-    assert _slot(task("a", "s1", JobIteration={}, Slot=9)) == "9"
-    assert _slot(task("a", "s1", JobIteration={}, Pyswarm={"Name": "fill.0"})) == "0"
+    assert _number(slot_of(task("a", "s1"))) == "0"
+    assert _number(slot_of(task("a", "s1", JobIteration={}, Slot=9))) == "9"
+    assert _number(slot_of(task("a", "s1", JobIteration={}, Pyswarm={"Name": "fill.0"}))) == "0"
 
 
 def test_why_lists_waiting_tasks_with_their_obstacles() -> None:
