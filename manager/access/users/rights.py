@@ -337,7 +337,7 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
     )
     for name, what in sorted(needed.items()):
         _require_permission(user, name, what)
-    _require_usable_files(user, template, view)
+    require_usable_files(user, template, view)
     if what := next(_networks_of_other_stacks(user, template, view), ""):
         raise PermissionDenied(
             f"user {user.name} may not use {what}: it does not belong to {stacks_in_words(user)}"
@@ -402,7 +402,7 @@ def _permissions_for_remote_access(spec: TaskSpec) -> dict[str, str]:
     return {}
 
 
-def _require_usable_files(user: User, spec: TaskSpec, view: View) -> None:
+def require_usable_files(user: User, spec: TaskSpec, view: View) -> None:
     """Raises PermissionDenied if the task spec has a secret or config that the user may not use. An admin may have
     given it to the service, whose tasks could reveal it.
     """

@@ -84,5 +84,6 @@ class DrillControl(ControlHandlers):
             except PermissionDenied:
                 withheld.setdefault(volume.id, "needs the permission 'bind'")
         if wanted.is_rehearsal:
-            return rehearsal.plan_rehearsal(view, project, wanted, self._usage.ledger.current, withheld)
+            users = [caller] if caller is not None else []
+            return rehearsal.plan_rehearsal(view, project, wanted, self._usage.ledger.current, withheld, users)
         return plan_drill(view, project, wanted, self._usage.ledger.current, withheld), ""

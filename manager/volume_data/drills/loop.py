@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
 
-from pyswarm.common.errors import FailedPrecondition, LimitReached, NotFound
+from pyswarm.common.errors import FailedPrecondition, LimitReached, NotFound, PermissionDenied
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
@@ -79,9 +79,10 @@ class DrillLoop(StoreLoop):
             operation.begin(tx, drill, is_scheduled=True)
 
     def _begin_rehearsal(self, project: str, tx: Transaction) -> None:
+        users = rehearsal.limited_operators(tx.view, project)
         try:
-            drill, key = rehearsal.plan_rehearsal(tx.view, project, DrillRequest(), self._usage(), withheld={})
-        except (FailedPrecondition, NotFound) as exc:
+            drill, key = rehearsal.plan_rehearsal(tx.view, project, DrillRequest(), self._usage(), {}, users)
+        except (FailedPrecondition, NotFound, PermissionDenied) as exc:
             plan, key = (
                 DrillPlan(images=rehearsal.known_update(tx.view, project)),
                 rehearsal.project_key(tx.view, project),

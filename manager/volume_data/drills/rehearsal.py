@@ -9,10 +9,14 @@
    a service whose data is not restored then counts too.
 4. A copy pulls its newer image by the digest alone, so that no tag moves on its host.
 5. An update may be deployed only while the project has the key that it had in the rehearsal.
+6. A newer image can reveal a service's secrets and configs, and a limited user may be the one who pushes it. So
+   the user needs the grants for the changed services. A scheduled rehearsal needs them of each limited operator of
+   the stack, as these can turn it on and read its output.
 """
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import product
 from typing import NamedTuple
 
 import msgspec
@@ -26,10 +30,11 @@ from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, SCHEDULE_LABEL
 from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Service, Task, Volume
+from pyswarm.common.types import Service, Task, User, Volume
 from pyswarm.common.types.drill import DrillPlan, DrillRequest, ImageChange, Rehearsal
 from pyswarm.common.types.drill_order import DrillService
 from pyswarm.common.types.usage import Usage
+from pyswarm.manager.access.users.rights import require_usable_files
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.mounts import outlives_task
 from pyswarm.manager.tasks.deployments.history import history_of
@@ -79,10 +84,16 @@ def can_rehearse(view: View, project: str) -> bool:
 
 
 def plan_rehearsal(
-    view: View, project: str, request: DrillRequest, usage: Usage, withheld: Mapping[str, str]
+    view: View,
+    project: str,
+    request: DrillRequest,
+    usage: Usage,
+    withheld: Mapping[str, str],
+    users: Iterable[User],
 ) -> PlannedRehearsal:
     """Returns the plan for rehearsing the project's update. Takes the arguments and raises the errors of
-    ``plan_drill``, and also raises FailedPrecondition if there is no update, or by rule 3.
+    ``plan_drill``, and also raises FailedPrecondition if there is no update, or by rule 3. Raises
+    PermissionDenied if one of the ``users`` lacks a grant (rule 6).
     """
     require_services(view, project)
     services, update = present_services(view, project), known_update(view, project)
@@ -96,6 +107,8 @@ def plan_rehearsal(
             if update
             else f"no newer image is known for project {project}: 'pyswarm image outdated' asks the registries"
         )
+    for user, name in product(users, tested):
+        require_usable_files(user, past[name].spec.task_template, view)
     available = ProjectBackups(project, [], {}, {})
     if data.volumes_of(view, project):
         available = project_backups(view, project, request, withheld)
@@ -115,6 +128,12 @@ def plan_rehearsal(
         copies.append(own)
     shown = _shown(drill, update, tested)
     return PlannedRehearsal(drill._replace(services=tuple(copies), shown=shown), project_key(view, project))
+
+
+def limited_operators(view: View, project: str) -> list[User]:
+    """Returns the operators who are limited to stacks, and have the project among these."""
+    users = view.cluster.access.users if view.cluster is not None else ()
+    return [user for user in users if user.role == "operator" and project in user.stacks]
 
 
 def with_todays_images(drill: PlannedDrill) -> PlannedDrill:

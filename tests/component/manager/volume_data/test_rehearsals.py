@@ -365,6 +365,28 @@ def test_a_stack_is_backed_up_rehearsed_and_updated_without_files(shop: Shop) ->
     assert "is up to date" in shop.run(f"stack diff --exit-code -c {file} app")
 
 
+def test_a_scheduled_stack_rehearses_no_image_without_the_grant_of_its_secret(shop: Shop, tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("hidden")
+    shop.run("secret create key key")
+    labels = {"pyswarm.drill.every": "1h", "pyswarm.drill.pull": "true"}
+    file = shop.world.write_stack({"db": SERVICES["db"], "web": {"image": APP, "labels": labels}}, {"data": {}})
+    shop.run(f"stack deploy -d -c {file} app")
+    shop.run("service update -d --secret-add key app_web")
+    shop.world.wait(60)
+    shop.run("stack backup app")
+    shop.registry.publish(APP, 2)
+    shop.run("image outdated")
+    ann, grant = User(name="ann", role="operator", stacks=("app",)), "'pyswarm user update ann --secret key'"
+    with shop.world.as_user(ann):
+        assert grant in shop.run("stack drill --pull app", is_ok=False)
+    shop.start_loops()
+    shop.world.wait(400)
+    assert (len(shop.hosts.orders), shop.copies()["app_web"].task.spec.container_spec.image) == (1, shop.old)
+    assert grant in shop.world.store.view.rehearsals.find("app").result.report.error
+    with shop.world.as_user(replace(ann, secrets=("key",))):
+        assert "To deploy exactly these images" in shop.run("stack drill --pull app")
+
+
 def test_no_rehearsal_runs_with_an_unchecked_tag(shop: Shop) -> None:
     shop.deploy()
     assert "has no services" in shop.run("compose -p absent drill --pull", is_ok=False)

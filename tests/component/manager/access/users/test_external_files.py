@@ -6,11 +6,14 @@ from pathlib import Path
 
 import pytest
 from support.compose_swarm import ComposeSwarm, compose_swarm
+from support.env import require_binary
+from support.programs import run
 
 pytestmark = pytest.mark.slow
 
 DEPLOY = ("stack", "deploy", "--resolve-image", "never", "-c", "compose.yaml", "app")
 EXTERNAL = {"secrets": {"key": {"external": True}}, "configs": {"conf": {"external": True}}}
+TLS = ("--tlsverify", "--tlscacert", "ann/ca.pem", "--tlscert", "ann/cert.pem", "--tlskey", "ann/key.pem")
 WEB = {"image": "web:1", "secrets": ["key"], "configs": ["conf"], "deploy": {"replicas": 0}}
 
 
@@ -28,8 +31,7 @@ async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 async def ann(swarm: ComposeSwarm, *argv: str, code: int = 0) -> str:
-    tls = ("--tlsverify", "--tlscacert", "ann/ca.pem", "--tlscert", "ann/cert.pem", "--tlskey", "ann/key.pem")
-    return await swarm.pyswarm("-H", f"tcp://127.0.0.1:{swarm.api.port}", *tls, *argv, code=code)
+    return await swarm.pyswarm("-H", f"tcp://127.0.0.1:{swarm.api.port}", *TLS, *argv, code=code)
 
 
 async def test_a_service_with_an_external_secret_changes_only_after_a_grant(swarm: ComposeSwarm) -> None:
@@ -47,6 +49,40 @@ async def test_a_service_with_an_external_secret_changes_only_after_a_grant(swar
     await ann(swarm, *DEPLOY)
     assert (swarm.service("web").spec.image, swarm.service("second").spec.image) == ("web:2", "web:1")
     assert "earlier,key" in await swarm.pyswarm("user", "ls")
+
+
+@pytest.mark.parametrize("first", ["pyswarm", "docker"])
+async def test_either_client_deploys_the_unchanged_file_without_a_grant(swarm: ComposeSwarm, first: str) -> None:
+    require_binary("docker")
+    web = {**WEB, "environment": {"B": "1", "A": "2"}, "volumes": ["data:/data"], "ports": ["80:80"]}
+    swarm.write({"web": web}, version="3.9", volumes={"data": {}}, **EXTERNAL)
+    if first == "docker":
+        assert (await run("docker", "-H", swarm.api.rig.host, *DEPLOY, DOCKER_CONFIG="/nonexistent"))[0] == 0
+    else:
+        await swarm.pyswarm(*DEPLOY)
+    docker = ("docker", "-H", f"tcp://127.0.0.1:{swarm.api.port}", *TLS, *DEPLOY)
+    done = await run(*docker, DOCKER_CONFIG="/nonexistent")
+    assert done[0] == 0, done
+    await ann(swarm, *DEPLOY)
+
+    swarm.write({"web": {**web, "image": "web:2"}}, version="3.9", volumes={"data": {}}, **EXTERNAL)
+    code, _, errors = await run(*docker, DOCKER_CONFIG="/nonexistent")
+    assert (code, "'pyswarm user update ann --secret key --config conf' by an admin" in errors) == (1, True)
+
+
+async def test_a_rollback_does_not_bring_an_external_secret_back(swarm: ComposeSwarm) -> None:
+    await swarm.pyswarm("service", "update", "-d", "--secret-rm", "key", "--config-rm", "conf", "app_web")
+    await ann(swarm, "stack", "rollback", "app", "1", code=1)
+    assert not swarm.service("web").spec.task_template.container_spec.secrets
+
+
+async def test_a_diff_does_not_tell_whether_a_content_is_that_of_an_external_secret(swarm: ComposeSwarm) -> None:
+    swarm.write({"web": WEB}, **{**EXTERNAL, "secrets": {"key": {"name": "key", "file": "content"}}})
+    answers = []
+    for content in ("hidden", "other"):
+        Path("content").write_text(content)
+        answers.append(await ann(swarm, "stack", "diff", *DEPLOY[2:], code=1))
+    assert answers[0] == answers[1]
 
 
 async def test_without_a_grant_only_the_name_of_a_used_file_is_shown(swarm: ComposeSwarm) -> None:
