@@ -73,6 +73,8 @@ class DeploymentNote(Object, frozen=True):
     rollback_to: int = 0
     #: Whether the rollback restores the data too.
     with_data: bool = False
+    #: Whether pyswarm's client has deployed files, and so has applied the keys that Docker's client ignores.
+    is_from_files: Annotated[bool, Since(10)] = False
 
 
 class Deployment(Object, frozen=True):

@@ -6,6 +6,22 @@ HISTORY = "volume_data/test_stack_history.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "migration-without-backup",
+        "a service that is meant to end does not run if the backup has failed",
+        "ProjectPlan.changed_services",
+        "is_meant_to_end(change.request.spec, self.before)",
+        "False",
+        f"{HISTORY}::test_a_service_that_is_meant_to_end_does_not_run_without_its_backup",
+    ),
+    safeguard(
+        "rehearsal-reveals-secret",
+        "a limited user's newer image does not get an admin's secret in a rehearsal",
+        "plan_rehearsal",
+        "product(users, tested)",
+        "product((), tested)",
+        "volume_data/test_rehearsals.py::test_a_scheduled_stack_rehearses_no_image_without_the_grant_of_its_secret",
+    ),
+    safeguard(
         "history-keeps-newest-backup",
         "the changes of other clients do not push out the newest deployment with a backup",
         "expired",

@@ -51,7 +51,7 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
         changes = rehearsed_changes(client, project, update_id)
         specs = [_with_new_image(before.services[change["Service"]], change, resolver) for change in changes]
         recorder = Recorder(client, lock)
-        recorder.begin(describe_update(project, specs), backup_ids)
+        recorder.begin(describe_update(project, specs, before), backup_ids)
         with recorder.applying():
             for spec in in_order(specs, before.services):
                 _send(client, before.services[spec["Name"]], spec)

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.deploy.planning.data_changes import runs_job
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.planning.data_changes import is_meant_to_end, runs_job
 from pyswarm.cli.deploy.planning.plan import ProjectPlan, ServiceChange
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.common.text import abridged
@@ -29,13 +30,14 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
         "Changes": ["completes the last one"] if plan.is_empty else list(_changes(f"{project}_", plan, renames)),
         "DataChanges": list(_data_changes(plan)),
         "Renamed": [rename.old for rename in renames],
+        "IsFromFiles": True,
     }
 
 
-def describe_update(project: str, specs: Sequence[ServiceSpec]) -> dict[str, Any]:
+def describe_update(project: str, specs: Sequence[ServiceSpec], before: ProjectSnapshot) -> dict[str, Any]:
     """Returns the summary of a ``compose update`` that gives these specs their new images."""
     changes = [f"{spec['Name'].removeprefix(f'{project}_')} (rehearsed image)" for spec in specs]
-    return {"Changes": changes, "DataChanges": list(_job_effects(specs))}
+    return {"Changes": changes, "DataChanges": list(_job_effects(specs, before))}
 
 
 def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Iterator[str]:
@@ -72,14 +74,14 @@ def _data_changes(plan: ProjectPlan) -> Iterator[str]:
     each job service without a schedule that the plan creates or changes, and the edited project files that are
     sent to volumes.
     """
-    yield from _job_effects(change.request.spec for _, change in sorted(plan.services.items()))
+    yield from _job_effects((change.request.spec for _, change in sorted(plan.services.items())), plan.before)
     for path in plan.edited_paths:
         yield f"the edits that were sent to {path} stay"
 
 
-def _job_effects(specs: Iterable[ServiceSpec]) -> Iterator[str]:
+def _job_effects(specs: Iterable[ServiceSpec], before: ProjectSnapshot) -> Iterator[str]:
     for spec in specs:
-        if runs_job(spec):
+        if runs_job(spec) or is_meant_to_end(spec, before):
             yield job_effect(spec["Name"])
 
 

@@ -1,6 +1,7 @@
 """Decides which deployments stop if their backup fails. Pure.
 
-1. A deployment *may change data* if it runs a job, or changes the image of a known database server.
+1. A deployment *may change data* if it runs a job, or changes the image of a known database server. A service that
+   is meant to end, such as the migration of a stack, counts as a job.
 2. A database that is created on existing data counts too, as after ``down``: nothing tells which image wrote it.
 3. Such a deployment needs a stored backup of all data that has a backup schedule. Only data that is too large for
    the backup may be left out. Caches have no schedule.
@@ -18,6 +19,7 @@ from pyswarm.cli.deploy.storage.data_guard.image_data import recorded
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import of_source
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
+from pyswarm.cli.tasks.states import is_complete, is_running
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.types import ContainerSpec, Mount
@@ -25,6 +27,7 @@ from pyswarm.common.types import ContainerSpec, Mount
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
     from pyswarm.cli.api.types.specs import ServiceSpec
+    from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 
 
 class ChangedService(NamedTuple):
@@ -34,12 +37,16 @@ class ChangedService(NamedTuple):
     has_new_image: bool
     #: The name of the service whose data a renamed service takes over; empty for any other service.
     former_name: str = ""
+    #: The result of ``is_meant_to_end``.
+    is_meant_to_end: bool = False
 
 
 def may_change_data(services: Iterable[ChangedService], volumes: Sequence[Volume]) -> bool:
     """Returns whether a deployment of these services may change data. ``volumes`` are all volumes of the swarm."""
     return any(
-        runs_job(service.spec) or (service.has_new_image and _has_database_data(service, volumes))
+        runs_job(service.spec)
+        or service.is_meant_to_end
+        or (service.has_new_image and _has_database_data(service, volumes))
         for service in services
     )
 
@@ -52,6 +59,18 @@ def blocking_parts(left_out: Iterable[Any]) -> list[Any]:
 def runs_job(spec: ServiceSpec) -> bool:
     """Returns whether creating or updating a service with this spec runs a job at once."""
     return is_job(mode_of(spec)) and not has_schedule(spec)
+
+
+def is_meant_to_end(spec: ServiceSpec, before: ProjectSnapshot) -> bool:
+    """Returns whether a service without a job's mode runs once when it gets this spec. That is so if it publishes
+    no port, runs no task now, and is either never restarted or has exited with 0 without a restart.
+    """
+    condition = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") or "any"
+    is_idle = mode_of(spec) == "replicated" and spec["Mode"]["Replicated"].get("Replicas") == 0
+    if condition == "any" or is_idle or is_job(mode_of(spec)) or spec.get("EndpointSpec", {}).get("Ports"):
+        return False
+    tasks = before.tasks_of(service) if (service := before.services.get(spec["Name"])) else []
+    return not any(map(is_running, tasks)) and (condition == "none" or any(map(is_complete, tasks)))
 
 
 def _has_database_data(service: ChangedService, volumes: Sequence[Volume]) -> bool:

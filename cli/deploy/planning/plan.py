@@ -18,7 +18,7 @@ from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents
-from pyswarm.cli.deploy.planning.data_changes import ChangedService, may_change_data
+from pyswarm.cli.deploy.planning.data_changes import ChangedService, is_meant_to_end, may_change_data
 from pyswarm.cli.deploy.planning.databases import (
     replaced_databases,
     require_known_end,
@@ -153,6 +153,18 @@ class ProjectPlan(NamedTuple):
         """
         to_volumes = [edits.directory.portable for edits in self.edits if edits.decision.sent]
         return to_volumes + [edits.copy.portable for edits in self.live_edits if edits.sent]
+
+    def changed_services(self, former_names: Mapping[str, str]) -> list[ChangedService]:
+        """Returns the services that are created or updated. ``former_names`` are those of the renamed services."""
+        return [
+            ChangedService(
+                change.request.spec,
+                change.has_new_image,
+                former_names.get(name, ""),
+                is_meant_to_end(change.request.spec, self.before),
+            )
+            for name, change in sorted(self.services.items())
+        ]
 
     @property
     def is_empty(self) -> bool:
@@ -323,11 +335,7 @@ class Planner:
     def may_change_data(self, plan: ProjectPlan, renames: Iterable[Rename]) -> bool:
         """Returns whether the plan may change data, by the rules of ``data_changes.py``."""
         former_names = {rename.new: rename.old for rename in renames}
-        changed = [
-            ChangedService(change.request.spec, change.has_new_image, former_names.get(name, ""))
-            for name, change in plan.services.items()
-        ]
-        return may_change_data(changed, self._volumes)
+        return may_change_data(plan.changed_services(former_names), self._volumes)
 
     def replaced_databases(self, plan: ProjectPlan) -> list[str]:
         """Returns the names of the services that the plan removes, and on whose data it starts a database."""

@@ -11,11 +11,14 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy, needs
+from pyswarm.cli.composefile.convert.names import scoped
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.planning.contents import compare_contents
 from pyswarm.cli.deploy.planning.data_changes import runs_job
 from pyswarm.cli.deploy.planning.databases import require_no_orphan_in_stack
+from pyswarm.cli.deploy.planning.docker_client import docker_specs
 from pyswarm.cli.deploy.planning.plan import ProjectPlan, service_change
+from pyswarm.cli.deploy.planning.spec_diff import differences
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.files import read_stack
 from pyswarm.cli.deploy.stack.port_addresses import require_no_open_port
@@ -49,6 +52,28 @@ class StackPlanner:
         self._auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}
         self._resolver = ImageResolver(client)
         self._unresolved: dict[str, list[str]] = {}
+
+    def leave_out_ignored(self) -> dict[str, list[str]]:
+        """Keeps out of the plan what Docker's client has ignored, and returns the names of these settings by
+        service. Call it before ``plan``, and never for ``apply``.
+
+        A service that has one of these settings already is planned with all of them.
+        """
+        stack, loaded, services = self._wanted.name, self._loaded, self._deployer.services
+        names, of_docker = _network_names(self._client), docker_specs(self._wanted, loaded.config)
+        ignored = {}
+        for spec in (spec for spec in self._wanted.services if spec["Name"] in services):
+            name, plain = spec["Name"], of_docker[spec["Name"]]
+            paths = {difference.path for difference in differences(plain, spec, names)}
+            drift = differences(services[name]["Spec"], plain, names)
+            if paths and paths.isdisjoint(difference.path for difference in drift):
+                ignored[name] = sorted({path.partition(".")[0] for path in paths})
+        specs = [of_docker[spec["Name"]] if spec["Name"] in ignored else spec for spec in self._wanted.services]
+        self._wanted = self._wanted._replace(services=specs)
+        given = loaded.config["services"].items()
+        checked = {key: service for key, service in given if scoped(stack, key, service) not in ignored}
+        self._loaded = loaded._replace(config={**loaded.config, "services": checked})
+        return ignored
 
     def plan(self) -> ProjectPlan:
         """Checks the deployment against the swarm, and returns what it would change."""
@@ -101,8 +126,7 @@ def _plan_of(
     before = take_snapshot(client, stack)
     resolved = [name for name, request in requests.items() if name in before.services and request.takes_new_build]
     contents = compare_contents(client, stack, [*steps.present_files, *steps.new_files], resolved)
-    networks = {network["Id"]: network["Name"] for network in client.listed("networks", {"scope": ["swarm"]})}
-    changes = {}
+    networks, changes = _network_names(client), {}
     for name, request in requests.items():
         service = before.services.get(name)
         change = service_change(_with_kept_options(request, service), service, networks, contents)
@@ -115,6 +139,10 @@ def _plan_of(
         services=[spec for spec in steps.services if spec["Name"] in changes],
     )
     return ProjectPlan(before, changed, changes, warnings=[], seeds=[], edits=[], volumes=[], is_incomplete=False)
+
+
+def _network_names(client: Client) -> dict[str, str]:
+    return {network["Id"]: network["Name"] for network in client.listed("networks", {"scope": ["swarm"]})}
 
 
 def _with_kept_options(request: ServiceRequest, service: Service | None) -> ServiceRequest:

@@ -43,6 +43,8 @@ class DeploymentLoop(StoreLoop):
         stacks = {stack_of_service(service.spec) for service in view.services.values()} - {""}
         stacks |= {deployment.spec.name for deployment in view.deployments.values()}
         self._stacks_due_s = dict.fromkeys(sorted(stacks), self.clock.monotonic() + observed.SETTLE_S)
+        for deployment in filter(is_settling, view.deployments.values()):
+            self._await_settling(view, deployment.spec.name)
 
     def retry(self, failed: Sequence[FailedObject]) -> None:
         self._due_s = self.clock.monotonic()
@@ -52,11 +54,13 @@ class DeploymentLoop(StoreLoop):
     def handle(self, event: Event) -> None:
         if self._due_s is None and isinstance(event.new or event.old, Deployment):
             self._due_s = self.clock.monotonic() + INTERVAL_S
-        settled_s = self.clock.monotonic() + observed.SETTLE_S
         if isinstance(event.new, Deployment) and is_settling(event.new):
-            self._stacks_due_s[event.new.spec.name] = settled_s
+            self._await_settling(self.store.view, event.new.spec.name)
         for stack in _changed_stacks(event):
-            self._stacks_due_s.setdefault(stack, settled_s)
+            self._stacks_due_s.setdefault(stack, self.clock.monotonic() + observed.SETTLE_S)
+
+    def _await_settling(self, view: View, stack: str) -> None:
+        self._stacks_due_s[stack] = self.clock.monotonic() + observed.settle_s(view, stack)
 
     async def tick(self) -> None:
         await self._catch_up()

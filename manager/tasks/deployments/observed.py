@@ -4,8 +4,8 @@ Such an entry is an *observed* deployment. Pure.
 1. The first change *opens* an entry, which has the user but no specs yet. The entry is stored, so another leader
    continues it.
 2. Each further update of the stack's services joins the open entry, even an update that changes nothing.
-3. The entry *settles* after ``SETTLE_S`` without such an update. It then gets the stack's specs, or is deleted if
-   nothing differs from the previous entry.
+3. The entry *settles* after a while (``settle_s``) without such an update. It then gets the stack's specs, or is
+   deleted if nothing differs from the previous entry.
 4. The entry settles sooner if the next deployment clearly begins: a client announces one, another user makes a
    change, or a service changes for the second time after the stack has come up.
 5. A stack without a history is recorded as it runs, and so is a stack that differs from its newest entry. That is
@@ -37,6 +37,8 @@ from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, servi
 
 #: Docker's client asks a registry between two services, which usually takes about a second.
 SETTLE_S = 10.0
+#: An engine waits for up to 30 seconds for a registry that does not answer.
+SETTLE_WITHOUT_REGISTRY_S = 40.0
 #: An open entry is written at most this often to delay its settling.
 _RENEWAL = timedelta(seconds=1)
 
@@ -65,6 +67,17 @@ def before_change(view: View, stack: str, name: str, now: datetime) -> BeforeCha
 def open_entry(view: View, stack: str) -> Deployment | None:
     """Returns the stack's observed deployment that has not settled yet, or None if there is none."""
     return next(filter(is_settling, history_of(view, stack)[-1:]), None)
+
+
+def settle_s(view: View, stack: str) -> float:
+    """Returns for how long the stack's open entry waits for a further update.
+
+    Docker's client sends an image without a digest if the registry has not answered. It may then wait for the
+    registry again before each further service.
+    """
+    specs = [service.spec for service in services_of(view, stack).values()]
+    is_unresolved = any("@" not in spec.image and not spec.pyswarm.image_key for spec in specs)
+    return SETTLE_WITHOUT_REGISTRY_S if is_unresolved else SETTLE_S
 
 
 def is_locked(view: View, stack: str, now: datetime) -> bool:

@@ -1,5 +1,6 @@
 """``stack diff`` against the real gateway and manager, for stacks of both clients."""
 
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -87,6 +88,43 @@ async def test_an_untouched_stack_shows_nothing_and_a_change_by_hand_shows(
         "    ~ Replicas: 3 -> 2",
         "    ~ Env.MODE: debug -> live",
     ]
+
+
+async def test_keys_that_dockers_client_ignores_differ_only_once_pyswarm_has_deployed(swarm: ComposeSwarm) -> None:
+    plain = {"image": "db", "volumes": ["data:/data"], "deploy": {"replicas": 0}}
+    db = {
+        **plain,
+        "volumes": [
+            "data:/data",
+            {"type": "bind", "source": "/a", "target": "/a", "bind": {"propagation": "rslave"}},
+        ],
+        "tmpfs": ["/run"],
+        "ports": ["127.0.0.1:5432:5432"],
+        "privileged": True,
+        "shm_size": "1g",
+        "security_opt": ["no-new-privileges"],
+        "entrypoint": [],
+        "labels": {"pyswarm.domain": "db.test"},
+    }
+    agent = {"image": "agent", "network_mode": "host", "pid": "host", "devices": ["/dev/fuse"]}
+    top: dict[str, Any] = {"version": "3.9", "volumes": {"data": {"labels": {"pyswarm.backup-every": "1h"}}}}
+    swarm.write({"db": db, "agent": agent}, **top)
+    require_binary("docker")
+    done = await run(
+        "docker", "-H", swarm.api.rig.host, "stack", "deploy", *FILE, "app", DOCKER_CONFIG="/nonexistent"
+    )
+    assert done[0] == 0, done
+    said = await diff(swarm, code=0)
+    assert "Stack app is up to date" in said
+    assert re.search("app_db: .* what Docker's client ignores: .*Mounts", said)
+    swarm.write({"db": {**db, "image": "db:2"}, "agent": agent}, **top)
+    assert "~ service app_db\n" in (said := await diff(swarm, code=1))
+    assert "/run" not in said
+
+    swarm.write({"db": plain}, volumes={"data": {}})
+    await swarm.pyswarm("stack", "deploy", *FILE, "--prune", "--no-backup", "app")
+    swarm.write({"db": {**plain, "tmpfs": ["/run"]}}, volumes={"data": {}})
+    assert "+ Mounts./run.Type: tmpfs" in await diff(swarm, code=1)
 
 
 async def test_a_diff_changes_nothing_and_shows_no_content(swarm: ComposeSwarm) -> None:

@@ -12,9 +12,10 @@ from support.simulated.world import World
 
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types import User
+from pyswarm.common.types import TaskState, User
 from pyswarm.common.types.deployment import ProjectLock
 from pyswarm.common.types.service import TakeoverStage
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.deployments.observed import SETTLE_S
 
 pytestmark = pytest.mark.slow
@@ -93,6 +94,40 @@ def test_a_job_does_not_run_without_its_backup(world: World) -> None:
     assert history(world)[2] == "+migrate"
 
 
+def end_tasks(world: World, name: str, state: TaskState) -> None:
+    """Makes the running tasks of a service exit."""
+
+    def end(tx: Transaction) -> None:
+        for task in tx.view.tasks.by_service(tx.view.services.find(f"app_{name}").id):
+            if task.status.state is TaskState.RUNNING:
+                tx.update(replace(task, status=replace(task.status, state=state, ended_at=tx.now)))
+
+    world.run(world.store.update(end))
+    world.wait(QUIET_S)
+
+
+def release(number: int, condition: str = "none") -> dict[str, Any]:
+    """Returns a stack whose migration and worker are not restarted after an exit with 0."""
+    policy = {"deploy": {"restart_policy": {"condition": condition}}}
+    return {
+        "db": {"image": "db:1", "volumes": ["data:/data"]},
+        "migrate": {"image": f"migrate:{number}", **policy},
+        "worker": {"image": f"worker:{number}", "depends_on": ["migrate"], **policy},
+    }
+
+
+@pytest.mark.parametrize("condition", ["none", "on-failure"])
+def test_a_service_that_is_meant_to_end_does_not_run_without_its_backup(world: World, condition: str) -> None:
+    deploy(world, **release(1, condition))
+    end_tasks(world, "migrate", TaskState.COMPLETE)
+    world.run(world.lose(next(host for host in world.hosts if "app_data" in host.volumes)))
+    world.wait(QUIET_S)
+    file = world.write_stack(release(2, condition), DATA)
+    outcome = world.pyswarm("stack", "deploy", "--resolve-image=never", "-c", file, "app")
+    assert (outcome.is_ok, "use --no-backup" in outcome.output) == (False, True)
+    assert images(world)["migrate"] == "migrate:1"
+
+
 def test_stack_deploy_waits_for_the_lock(world: World) -> None:
     world.post("/pyswarm/projects/app/lock?token=t&command=stack+rollback&store=1", None)
     lock: ProjectLock = world.store.view.project_locks.find("app")
@@ -136,6 +171,18 @@ def test_unchanged_services_between_two_changed_ones_do_not_split_an_entry(world
     assert list(history(world).values())[1:] == ["a (env), e (env)"]
 
 
+@pytest.mark.parametrize(("image", "entries"), [("web:2", 1), (f"web:2@sha256:{'2' * 64}", 2)])
+def test_the_pauses_for_a_silent_registry_do_not_split_an_entry(world: World, image: str, entries: int) -> None:
+    deploy(world, a=image, b=image)
+    update(world, "a", "--env-add=A=1")
+    world.wait(15)
+    world.run(world.elect())
+    world.wait(15)
+    update(world, "b", "--env-add=A=1")
+    world.wait(QUIET_S)
+    assert len(history(world)) == 1 + entries
+
+
 def test_a_second_release_or_another_user_begins_the_next_entry_at_once(world: World) -> None:
     create(world, "web")
     world.wait(SETTLE_S - 1)
@@ -168,7 +215,7 @@ def test_scaling_restarts_and_the_runs_of_a_scheduler_are_no_deployments(world: 
     update(world, "cache", "--env-add=A=1")
     for _ in range(4):
         update(world, "web", "--force")
-        world.wait(SETTLE_S / 2)
+        world.wait(QUIET_S / 4)
     assert history(world)[2] == "cache (env)"
 
 
