@@ -57,7 +57,7 @@ format: venv ## Format the code, and apply ruff's fixes
 proto: venv ## Generate the protobuf code
 	deploy/gen-proto.sh
 
-docs: venv ## Generate the command reference
+docs: venv ## Generate the reference of commands, labels and differences
 	$(PY) deploy/gen-commands.py
 
 site: ## Check the manual's links, and build it as a site with a search in build/site

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Writes ``docs/reference/commands`` from the help texts, and the pages of differences from Docker Compose and
-from Docker Swarm's API from the table of declared differences. With --check, only compares the pages.
+"""Writes ``docs/reference/commands`` from the help texts, the pages of differences from Docker Compose and from
+Docker Swarm's API from the table of declared differences, and the page of labels. With --check, only compares the
+pages.
 """
 
 import inspect
@@ -12,12 +13,14 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import click
+from manual.labels import labels_page
 
 from pyswarm.cli.composefile.cluster.differences import API_DIFFERENCES, DIFFERENCES, Difference
 from pyswarm.cli.main import root
 
 _ROOT = Path(__file__).resolve().parents[1]
 PAGES_DIR = _ROOT / "docs/reference/commands"
+LABELS_PAGE = _ROOT / "docs/reference/labels.md"
 DIFFERENCES_PAGE = _ROOT / "docs/reference/compose-differences.md"
 _DIFFERENCES_HEAD = """\
 # Differences from Docker Compose
@@ -199,7 +202,8 @@ def main() -> int:
     wanted = {PAGES_DIR / name: text for name, text in pages().items()}
     wanted[DIFFERENCES_PAGE] = differences_page()
     wanted[API_DIFFERENCES_PAGE] = api_differences_page()
-    paths = [*PAGES_DIR.glob("*.md"), DIFFERENCES_PAGE, API_DIFFERENCES_PAGE]
+    wanted[LABELS_PAGE] = labels_page()
+    paths = [*PAGES_DIR.glob("*.md"), *wanted]
     present = {path: path.read_text(encoding="utf-8") for path in paths if path.exists()}
     outdated = sorted(path for path in {*wanted, *present} if wanted.get(path) != present.get(path))
     if sys.argv[1:] == ["--check"]:

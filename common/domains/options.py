@@ -13,6 +13,7 @@ from pyswarm.common.types import SECOND_NS
 from pyswarm.common.values.durations import parse_duration
 from pyswarm.common.values.ip_networks import parse_network
 
+#: This bounds the work of parsing. Users meet the limit on a label's length first, at about 400 IPv4 networks.
 MAX_ALLOWED_NETWORKS: Final = 1_000
 MAX_TIMEOUT_S: Final = 24 * 3600
 

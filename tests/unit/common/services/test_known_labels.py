@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 
 from pyswarm.cli.shared.labels import warn_of_labels
+from pyswarm.common.docker.labels import DUAL_STACK_LABEL, IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
+from pyswarm.common.docker.path_labels import PATH_LABEL_PREFIX
 from pyswarm.common.services.known_labels import KNOWN_LABELS, label_warnings, refuse_misspelt_protection
 from pyswarm.common.types import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec
 from pyswarm.common.types.container import VolumeOptions
@@ -68,3 +70,10 @@ def test_the_list_has_every_label_of_the_source() -> None:
     defined = {label for path in files for label in constant.findall(path.read_text())}
     of_swarms = {"pyswarm.created-over-ssh", "pyswarm.move-in.undo-until"}
     assert defined - {label for labels in KNOWN_LABELS.values() for label in labels} == of_swarms
+
+
+def test_the_manual_has_a_row_for_every_label_that_users_set() -> None:
+    rows = re.findall(r"^\| \[`(.+?)`\]", (ROOT / "docs/reference/labels.md").read_text(), re.MULTILINE)
+    known = {label for labels in KNOWN_LABELS.values() for label in labels}
+    others = {f"{PATH_LABEL_PREFIX}TARGET", IPV4_ONLY_LABEL, IPV6_ONLY_LABEL, DUAL_STACK_LABEL}
+    assert sorted(rows) == sorted(known | others)
