@@ -7,6 +7,7 @@ then whether it contradicts what is wanted. Our own changes are reported too, an
 
 import socket
 from collections.abc import Callable, Mapping
+from functools import cached_property
 
 from pyswarm.overlay.forwarding.plan import contradicts
 from pyswarm.overlay.linux import rtnetlink
@@ -18,8 +19,10 @@ from pyswarm.overlay.linux.routing import (
     RTMGRP_RULE,
     is_our_route,
     is_our_rule,
+    route_key,
 )
 from pyswarm.overlay.linux.settings import RTM_NEWNETCONF, RTMGRP_NETCONF, is_forwarding_off
+from pyswarm.overlay.types.mesh import MeshRoute
 from pyswarm.overlay.types.names import DEVICES
 from pyswarm.overlay.types.network import Entries, EntryEvent, is_overlay_bridge, is_vxlan_device
 
@@ -36,13 +39,22 @@ _CLOSING_S = 0.5
 class WatchedDevices:
     """The FDB and neighbour entries that the last reconciliation left on each VXLAN port and bridge, by interface
     index. The monitor compares kernel notifications with them. ``all_bridges`` has the indexes of all bridges that
-    the host had then.
+    the host had then. ``routes`` has the routes of the routing mesh, or is None if they are not known.
     """
 
     def __init__(self) -> None:
         self.ports: dict[int, Entries] = {}
         self.bridges: dict[int, Entries] = {}
         self.all_bridges: frozenset[int] = frozenset()
+        self.routes: frozenset[MeshRoute] | None = None
+
+    def needs_route(self, key: tuple[int, str]) -> bool:
+        """Returns whether the routing mesh may need a route with this key."""
+        return self.routes is None or key in self._route_keys
+
+    @cached_property
+    def _route_keys(self) -> set[tuple[int, str]]:
+        return {route.key for route in self.routes or ()}
 
 
 class Monitor(KernelNotifications):
@@ -79,7 +91,9 @@ class Monitor(KernelNotifications):
         if kind == RTM_DELRULE:
             return is_our_rule(data[start:end])
         if kind == RTM_DELROUTE:
-            return is_our_route(data[start:end])
+            # The kernel also reports the routes that a pass has deleted.
+            route = data[start:end]
+            return is_our_route(route) and self._watched.needs_route(route_key(route))
         if kind == RTM_NEWNETCONF:
             if is_forwarding_off(data, start, end) and self._loop is not None:
                 self._loop.call_later(_CLOSING_S, self._on_change)

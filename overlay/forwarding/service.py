@@ -114,6 +114,8 @@ class Forwarding(OverlayPart):
         self._clock = clock
         self._thread = thread
         self._forgetting = asyncio.Lock()
+        #: The addresses of each call of `forget_ended` that no search has served yet.
+        self._unsearched: dict[object, tuple[str, ...]] = {}
         self._reconciler = reconciler
         self._mesh = mesh
         self._desired = desired
@@ -310,17 +312,25 @@ class Forwarding(OverlayPart):
         by what the client sends, and so may break a connection that a client has just opened from the same port to
         another task.
         """
-
-        def forget() -> None:
-            for search in ended_searches(addrs):
-                delete_flows(search)
-
+        call = object()
+        self._unsearched[call] = tuple(addrs)
         try:
             # One at a time, or the containers that stop would take up all of the loop's threads.
             async with self._forgetting:
-                await asyncio.to_thread(forget)
+                if call in self._unsearched:
+                    await self._search_for_waiting_calls()
         except OverlayError as exc:
             log.warning("a new connection may be lost when a container ends", reason=str(exc))
+        finally:
+            self._unsearched.pop(call, None)
+
+    async def _search_for_waiting_calls(self) -> None:
+        """Serves all calls of `forget_ended` that wait now. After a failure, each of them searches again."""
+        calls = dict(self._unsearched)
+        addrs = sorted({addr for of_call in calls.values() for addr in of_call})
+        await asyncio.to_thread(delete_flows, *ended_searches(addrs))
+        for call in calls:
+            self._unsearched.pop(call, None)
 
     def forget_client(self, client_id: str) -> None:
         """Stops forwarding published ports to a local container that has ended, from the next reconciliation on,
@@ -512,11 +522,12 @@ class Forwarding(OverlayPart):
         return True
 
     def _publish(self) -> None:
-        """Passes the FDB and neighbour entries that are now applied to the metrics, and to the listener that
-        compares kernel notifications with them.
+        """Passes the entries and routes that are now applied to the metrics, and to the listener that compares
+        kernel notifications with them.
         """
         watched = self._reconciler.watched()
         for index, entries in self._mesh.watched().items():
             watched.ports[index] = watched.bridges[index] = entries
+        watched.routes = self._mesh.routes
         self._monitor.watch(watched)
         self._metrics.in_place(len(self._attached), self._reconciler.applied_entries())

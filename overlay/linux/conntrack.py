@@ -9,7 +9,7 @@ Messages are packed by hand, as a busy host has hundreds of thousands of flows. 
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -44,6 +44,8 @@ _CLOSED = {b"\x07", b"\x08"}  # TIME_WAIT, CLOSE
 _IPV4 = NFGENMSG.pack(socket.AF_INET, 0, 0)
 _SETTINGS = Path("/proc/sys/net/netfilter")
 _DEFAULT_CLOSE_WAIT_S = 60
+#: An estimate of how many entries can be received and skipped in the time of one search.
+_ENTRIES_PER_SEARCH = 4000
 
 
 class Conntrack(NetfilterSocket):
@@ -80,11 +82,33 @@ class Conntrack(NetfilterSocket):
         """Deletes the IPv4 conntrack entries that match the filters of ``search`` and for which ``search.stale``
         returns true. Returns the matching flows that were kept.
         """
+        return self._delete_among(self._read(_dump_request(search)), search)
+
+    def delete_all(self, searches: Sequence[FlowSearch]) -> None:
+        """Does what `delete` does for each of the ``searches``, in their order. If the namespace has so few
+        entries that it is faster, all of them are read once, in place of a search by the kernel for each.
+        """
+        if len(searches) < 2 or self.count() > (len(searches) - 1) * _ENTRIES_PER_SEARCH:
+            for search in searches:
+                self.delete(search)
+            return
+        entries = self._read(_IPV4)
+        for search in searches:
+            # Looking for the address among an entry's bytes is far faster than parsing the entry.
+            addr = b"" if search.routed_to is None else rtnetlink.addr_bytes(search.routed_to)
+            self._delete_among((entry for entry in entries if addr in entry), search)
+
+    def _read(self, request: bytes) -> list[bytes]:
+        with _translated_errors():
+            return self.dump(_GET, _NEW, request)
+
+    def _delete_among(self, entries: Iterable[bytes], search: FlowSearch) -> list[Flow]:
+        """Deletes those of the ``entries`` that ``search`` selects. Returns the matching flows that were kept."""
         kept: list[Flow] = []
         deletions: list[bytes] = []
         refused: list[tuple[int, int]] = []
         with _translated_errors():
-            for entry in self.dump(_GET, _NEW, _dump_request(search)):
+            for entry in entries:
                 attrs = rtnetlink.parse_attrs(entry, NFGENMSG.size, len(entry))
                 flow = _matching_flow(attrs, search)
                 if flow is None:
@@ -105,12 +129,12 @@ class Conntrack(NetfilterSocket):
         return kept
 
 
-def delete_flows(search: FlowSearch) -> None:
-    """Deletes the IPv4 conntrack entries that match the filters of ``search`` and for which ``search.stale``
-    returns true, using a socket of its own. Raises OverlayError.
+def delete_flows(*searches: FlowSearch) -> None:
+    """Deletes the IPv4 conntrack entries that one of the ``searches`` selects, using a socket of its own. Raises
+    OverlayError.
     """
     with Conntrack() as conntrack:
-        conntrack.delete(search)
+        conntrack.delete_all(searches)
 
 
 def conntrack_usage() -> ConntrackUsage:

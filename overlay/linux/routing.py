@@ -63,6 +63,22 @@ def is_our_route(data: bytes, protocol: int = ROUTE_PROTOCOL) -> bool:
     return len(data) > 5 and data[0] == socket.AF_INET and data[5] == protocol
 
 
+def route_key(data: bytes) -> tuple[int, str]:
+    """Returns the `MeshRoute.key` of the IPv4 route that the body of a netlink message describes."""
+    return _route(data, {}).key
+
+
+def _route(data: bytes, devices: Mapping[int, str]) -> MeshRoute:
+    attrs = rtnetlink.parse_attrs(data, _RTMSG.size, len(data))
+    return MeshRoute(
+        table=_number(attrs.get(_RTA_TABLE)),
+        dst=_addr(attrs.get(_RTA_DST)) or _ANYWHERE,
+        via=_addr(attrs.get(_RTA_GATEWAY)),
+        src=_addr(attrs.get(_RTA_PREFSRC)),
+        device=devices.get(_number(attrs.get(_RTA_OIF)), "?"),
+    )
+
+
 def _rule(data: bytes) -> MeshRule:
     _, dst_bits, src_bits, *_, action, flags = _RULE.unpack_from(data)
     attrs = rtnetlink.parse_attrs(data, _RULE.size, len(data))
@@ -92,20 +108,8 @@ def our_routes(
     """
     devices = {0: ""} | {index: name for name, index in indexes.items()}
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, protocol, 0, 0, 0)
-    found = []
-    for data in sock.dump(RTM_GETROUTE, RTM_NEWROUTE, body):
-        if is_our_route(data, protocol):
-            attrs = rtnetlink.parse_attrs(data, _RTMSG.size, len(data))
-            found.append(
-                MeshRoute(
-                    table=_number(attrs.get(_RTA_TABLE)),
-                    dst=_addr(attrs.get(_RTA_DST)) or _ANYWHERE,
-                    via=_addr(attrs.get(_RTA_GATEWAY)),
-                    src=_addr(attrs.get(_RTA_PREFSRC)),
-                    device=devices.get(_number(attrs.get(_RTA_OIF)), "?"),
-                )
-            )
-    return tuple(found)
+    listed = sock.dump(RTM_GETROUTE, RTM_NEWROUTE, body)
+    return tuple(_route(data, devices) for data in listed if is_our_route(data, protocol))
 
 
 class PlainRoute(NamedTuple):

@@ -7,12 +7,19 @@ update that deletes a device of the mesh, or leaves the mesh without its nftable
 """
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from typing import Protocol
 
 from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.mesh.stale import FlowScope, FlowTargets, merged, scopes, search_of
 from pyswarm.overlay.types.flows import FlowSearch
 from pyswarm.overlay.types.mesh import MeshRoute
+
+
+class DeleteFlows(Protocol):
+    """Deletes the conntrack entries that one of the searches selects."""
+
+    def __call__(self, *searches: FlowSearch) -> object: ...
 
 
 class StaleFlows:
@@ -23,7 +30,7 @@ class StaleFlows:
     mesh's reconciliation passes.
     """
 
-    def __init__(self, delete: Callable[[FlowSearch], None] = delete_flows) -> None:
+    def __init__(self, delete: DeleteFlows = delete_flows) -> None:
         self._delete = delete
         self._applied = self._current = FlowTargets()
         self._queue_lock, self._search_lock = threading.Lock(), threading.Lock()
@@ -78,8 +85,8 @@ class StaleFlows:
             with self._queue_lock:
                 taken, self._queue, change = self._queue, set(), self._queued
             try:
-                for scope in merged(taken):
-                    self._delete(search_of(scope, lambda: self._current))
+                if taken:
+                    self._delete(*(search_of(scope, lambda: self._current) for scope in merged(taken)))
             except BaseException:
                 with self._queue_lock:
                     self._queue |= taken

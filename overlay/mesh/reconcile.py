@@ -36,7 +36,7 @@ from pyswarm.overlay.state.unrepaired import Unrepaired
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.findings import MISSING, mesh_findings
-from pyswarm.overlay.types.mesh import DelRoute, Mesh, MeshOp, Publication, SetSetting
+from pyswarm.overlay.types.mesh import DelRoute, Mesh, MeshOp, MeshRoute, Publication, SetSetting
 from pyswarm.overlay.types.network import DeleteLink, Entries, Underlay
 from pyswarm.overlay.types.proxy import ProxyRoute
 
@@ -343,6 +343,11 @@ class MeshReconciler:
     def kept_services(self) -> dict[str, ServiceEntry]:
         """The entries that stand in for those of the services for which the mesh cannot be planned, by ID."""
         return {key.id: share.service for key, share in self._containment.substituted.items() if share.service}
+
+    @property
+    def routes(self) -> frozenset[MeshRoute] | None:
+        """The routes that the mesh has in the kernel; None if the applied state is not known."""
+        return self._applied.routes if self._applied is not None else None
 
     def watched(self) -> dict[int, Entries]:
         """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from pyswarm.overlay.etcd.model import OverlayState, ServiceEntry
 from pyswarm.overlay.mesh.reconcile import MeshOutcome, MeshReconciler
 from pyswarm.overlay.state.readiness import same_mesh
-from pyswarm.overlay.types.mesh import Publication
+from pyswarm.overlay.types.mesh import MeshRoute, Publication
 from pyswarm.overlay.types.network import Entries
 from pyswarm.overlay.types.proxy import ProxyRoute
 
@@ -148,6 +148,11 @@ class MeshService:
     def kept_services(self) -> dict[str, ServiceEntry]:
         """The entries that stand in for those of the services for which the mesh cannot be planned, by ID."""
         return self._reconciler.kept_services if self._reconciler is not None else {}
+
+    @property
+    def routes(self) -> frozenset[MeshRoute] | None:
+        """The routes that the mesh has in the kernel; None if the applied state is not known."""
+        return self._reconciler.routes if self._reconciler is not None else None
 
     def watched(self) -> dict[int, Entries]:
         """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""

@@ -8,6 +8,7 @@ import os
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterator
+from unittest.mock import patch
 
 import pytest
 from support.env import wait_until
@@ -122,3 +123,30 @@ def test_a_stopped_container_leaves_no_ended_connection_for_the_engine_to_forget
     assert all(before.values())
     world.one.tell("forget ended", [WAY_IN, A])
     assert remembered() == {A: 0, WAY_IN: 0, B: before[B]}
+
+
+@pytest.mark.parametrize(("entries_per_search", "readings"), [(4000, 1), (1, 3)])
+def test_searches_share_one_reading_of_few_flows_and_delete_the_same(
+    container: Container, monkeypatch: pytest.MonkeyPatch, entries_per_search: int, readings: int
+) -> None:
+    monkeypatch.setattr("pyswarm.overlay.linux.conntrack._ENTRIES_PER_SEARCH", entries_per_search)
+    first, second, unmarked, other = (f"10.9.0.{number}" for number in range(11, 15))
+    with entered(container.netns), Conntrack() as conntrack:
+        for addr in (first, second, other):
+            lead_to(addr)
+            for port in (80, 81):
+                with socket.socket(type=socket.SOCK_DGRAM) as client:
+                    client.bind((TASK, 40000 + int(addr[-2:])))
+                    client.sendto(b"?", (VIP, port))
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.sendto(b"?", (unmarked, 80))
+        searches = [
+            FlowSearch(lambda flow: flow.sent_to_port == 80, socket.IPPROTO_UDP, addr, MARK, MARK)
+            for addr in (first, second, unmarked)
+        ]
+        with patch.object(conntrack, "dump", wraps=conntrack.dump) as dump:
+            conntrack.delete_all(searches)
+        left = conntrack.delete(FlowSearch(lambda _flow: False, socket.IPPROTO_UDP))
+    assert dump.call_count == readings
+    kept = {(first, 81), (second, 81), (unmarked, 80), (other, 80), (other, 81)}
+    assert {(flow.routed_to, flow.sent_to_port) for flow in left} == kept

@@ -80,7 +80,8 @@ class FakeReconciler:
         self.failure = None
         #: A search for flows lasts until this is set.
         self.searches_end = threading.Event()
-        self.flows = StaleFlows(lambda _search: self.searches_end.wait(10))
+        self.routes = None
+        self.flows = StaleFlows(lambda *_searches: self.searches_end.wait(10))
 
     def run(self, state, _addrs, guarded, *, compare):
         if self.failure is not None:
@@ -292,6 +293,25 @@ async def test_a_pass_does_not_wait_behind_the_search_of_a_container_that_stops(
     assert not stop.done()
     ends.set()
     await stop
+
+
+@pytest.mark.parametrize("does_shared_search_fail", [False, True])
+async def test_containers_that_stop_during_a_search_share_the_next(host, monkeypatch, does_shared_search_fail):
+    ends, searched = threading.Event(), []
+
+    def delete(*searches):
+        searched.append([search.routed_to for search in searches])
+        ends.wait(10)
+        if does_shared_search_fail and len(searches) == 2:
+            raise OverlayError("no buffer space")
+
+    monkeypatch.setattr("pyswarm.overlay.forwarding.service.delete_flows", delete)
+    first, second, third = "10.0.0.2", "10.0.0.3", "10.0.0.4"
+    stops = asyncio.gather(*(host.forwarding.forget_ended([addr]) for addr in (first, second, third)))
+    await asyncio.sleep(0)  # all have begun
+    ends.set()
+    await stops
+    assert searched == [[first], [second, third], *([[third]] if does_shared_search_fail else [])]
 
 
 async def test_the_next_task_is_withdrawn_while_flows_are_searched_and_the_leader_is_told_after(following, clock):

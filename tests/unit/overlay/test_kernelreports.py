@@ -9,9 +9,12 @@ from typing import Any
 import pytest
 
 from pyswarm.overlay.coordination.nftmonitor import NftMonitor
-from pyswarm.overlay.forwarding.monitor import Monitor
+from pyswarm.overlay.forwarding.monitor import Monitor, WatchedDevices
 from pyswarm.overlay.linux import rtnetlink
 from pyswarm.overlay.linux.notifications import KernelNotifications
+from pyswarm.overlay.linux.routing import RTM_DELROUTE
+from pyswarm.overlay.types.mesh import MeshRoute
+from pyswarm.overlay.types.names import ROUTE_PROTOCOL, TASKS_TABLE
 
 
 class FullSocket:
@@ -131,11 +134,32 @@ async def test_a_listener_can_be_stopped_during_a_pass() -> None:
 @pytest.mark.parametrize(("event", "compares"), [(None, True), (2, False), (4, True)])
 def test_new_features_of_a_bridge_are_no_reason_to_compare_everything(event: int | None, compares: bool) -> None:
     """Linux 7.3 reports them (IFLA_EVENT_FEATURES, 2) for each container that starts."""
-
-    class Told(Monitor):
-        def matters(self, data: bytes) -> bool:
-            return self._matters(data)
-
     body = struct.pack("=BxHiII", 0, 1, 5, 0, 0) + rtnetlink.attr(rtnetlink.IFLA_IFNAME, b"pswb4097\0")
     body += b"" if event is None else rtnetlink.attr(44, struct.pack("=I", event))
     assert Told(lambda: None).matters(rtnetlink.message(rtnetlink.RTM_NEWLINK, 0, 0, body)) is compares
+
+
+class Told(Monitor):
+    def matters(self, data: bytes) -> bool:
+        return self._matters(data)
+
+
+@pytest.mark.parametrize(
+    ("routes", "compares"),
+    [
+        (frozenset({MeshRoute(TASKS_TABLE, "10.0.1.5", "169.254.224.2")}), True),
+        (frozenset({MeshRoute(TASKS_TABLE, "10.0.1.6"), MeshRoute(TASKS_TABLE + 1, "10.0.1.5")}), False),
+        (None, True),
+    ],
+)
+def test_a_deleted_route_is_damage_only_if_it_may_be_needed(
+    routes: frozenset[MeshRoute] | None, compares: bool
+) -> None:
+    watched, monitor = WatchedDevices(), Told(lambda: None)
+    watched.routes = routes
+    monitor.watch(watched)
+    destination, table = 1, 15  # RTA_DST, RTA_TABLE
+    body = struct.pack("=8BI", socket.AF_INET, 32, 0, 0, 0, ROUTE_PROTOCOL, 0, 1, 0)
+    body += rtnetlink.attr(destination, socket.inet_aton("10.0.1.5"))
+    body += rtnetlink.attr(table, struct.pack("=I", TASKS_TABLE))
+    assert monitor.matters(rtnetlink.message(RTM_DELROUTE, 0, 0, body)) is compares

@@ -48,8 +48,8 @@ def test_many_searches_become_one_and_udp_comes_first() -> None:
 
 
 def test_a_route_stays_until_a_search_that_began_after_its_task_was_gone() -> None:
-    def lose_another(search: FlowSearch) -> None:
-        if search.routed_to == A:
+    def lose_another(*searches: FlowSearch) -> None:
+        if searches[0].routed_to == A:
             change(flows, port(C))
             assert flows.hold([route(A), route(B)]) == {route(A), route(B)}
 
@@ -65,10 +65,10 @@ def test_a_route_stays_until_a_search_that_began_after_its_task_was_gone() -> No
 
 
 def test_a_failed_search_is_repeated_before_the_route_goes() -> None:
-    searched = []
+    searched: list[str | None] = []
 
-    def fail_once(search: FlowSearch) -> None:
-        searched.append(search.routed_to)
+    def fail_once(*searches: FlowSearch) -> None:
+        searched.extend(search.routed_to for search in searches)
         if len(searched) == 1:
             raise OverlayError("no buffer space")
 
@@ -85,7 +85,7 @@ def test_a_failed_search_is_repeated_before_the_route_goes() -> None:
 
 def test_a_running_search_spares_a_new_task_at_the_address_of_a_lost_one() -> None:
     searches: list[FlowSearch] = []
-    flows = StaleFlows(searches.append)
+    flows = StaleFlows(lambda *queued: searches.extend(queued))
     change(flows, port(A, B))
     change(flows, port(B))
     flows.forget()
