@@ -37,6 +37,9 @@ T = TypeVar("T")
 POLL_TIMEOUT_S = 120.0
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.25, 5.0
 _STORE_RETRY_S = 1.0
+#: The wait after a change of the account's key. Let's Encrypt's servers cache an account for five seconds, and
+#: meanwhile refuse the requests that the new key has signed.
+_KEY_CHANGE_WAIT_S = 6.0
 
 
 class CertificateOrders:
@@ -156,6 +159,8 @@ class CertificateOrders:
                 log.warning(
                     "the ACME CA has no account for the swarm's former key, so the swarm gets a new account"
                 )
+        # The former keys stay until the wait is over, so that a new leader waits too.
+        await self._clock.sleep(_KEY_CHANGE_WAIT_S)
         await self._update(partial(forget_account_keys, keys.former_account_keys))
         log.info("replaced the key of the ACME account")
 

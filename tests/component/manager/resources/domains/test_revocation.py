@@ -372,6 +372,25 @@ async def test_a_passing_failure_of_the_key_change_does_not_cost_the_account(
     assert await account(ca, keys_of(swarm)) == url
 
 
+async def test_no_order_is_made_while_the_ca_may_still_know_the_old_key(
+    swarm: CertificateSwarm, path: FaultyPath
+) -> None:
+    times_s = {}
+
+    def noting(kind: str) -> Fault:
+        async def note(_request: web.Request, forward: Forward) -> web.Response:
+            reply = await forward()
+            times_s.setdefault(kind, swarm.clock.now())
+            return reply
+
+        return note
+
+    path.faults |= {kind: noting(kind) for kind in (KEY_CHANGE, "order-plz")}
+    await request(swarm)
+    await finished(swarm)
+    assert times_s["order-plz"] - times_s[KEY_CHANGE] > 5
+
+
 @pytest.mark.parametrize("cause", ["moved", "closed", "not offered", "not implemented", "refused"])
 async def test_the_swarm_gets_a_new_account_if_the_key_cannot_be_changed(
     swarm: CertificateSwarm, path: FaultyPath, ca: Pebble, cause: str
