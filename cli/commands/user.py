@@ -14,6 +14,7 @@ from pyswarm.cli.parsing.spellings import comma_separated
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows
 from pyswarm.cli.shared.units import ago, human_bytes, parse_size, parse_time
+from pyswarm.cli.specs.own_names import own_name
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.system.durable import write_durably
 
@@ -73,7 +74,9 @@ def create(
     """
     folder = _create_directory(output or name)
     body = {"Name": name, "Role": role, "Stacks": stack, "Allowed": allow, **_allowance(volume_allowance)}
-    body |= _lists(Domains=domain, Secrets=secret, Configs=config)
+    body |= _lists(
+        Domains=domain, Secrets=_own_names(client, "secret", secret), Configs=_own_names(client, "config", config)
+    )
     _save(client, client.post("/pyswarm/users/create", body), folder)
 
 
@@ -111,7 +114,13 @@ def update(
     """Change a user's permissions, or renew the certificate."""
     body: dict[str, Any] = {"Role": role} if role is not None else {}
     body |= _allowance(volume_allowance)
-    body |= _lists(Stacks=stack, Allowed=allow, Domains=domain, Secrets=secret, Configs=config)
+    body |= _lists(
+        Stacks=stack,
+        Allowed=allow,
+        Domains=domain,
+        Secrets=_own_names(client, "secret", secret),
+        Configs=_own_names(client, "config", config),
+    )
     path = f"/pyswarm/users/{quote(name, safe='')}/update"
     if renew:
         folder = _create_directory(output or name)
@@ -119,6 +128,10 @@ def update(
     else:
         client.post(path, body)
         emit(name)
+
+
+def _own_names(client: Client, kind: str, refs: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(own_name(client, kind, ref) for ref in refs)
 
 
 def _lists(**options: tuple[str, ...]) -> dict[str, list[str]]:

@@ -10,6 +10,7 @@ from pyswarm.cli.api.polling import polls
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
+from pyswarm.cli.specs.own_names import own_name
 from pyswarm.common.domains.dns_providers import DNS_PROVIDERS
 from pyswarm.common.text import abridged
 
@@ -41,7 +42,7 @@ zone = LazyGroup(
     type=click.Choice(tuple(DNS_PROVIDERS)),
     help="Who serves the zone",
 )
-@click.option("--secret", required=True, metavar="NAME", help="Secret with the API token or the TSIG key")
+@click.option("--secret", required=True, metavar="SECRET", help="Secret with the API token or the TSIG key")
 @click.option(
     "--server", default="", help="Primary server for rfc2136, as HOST[:PORT]; for others, another API URL"
 )
@@ -51,6 +52,7 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
     changes its settings."""
     from pyswarm.common.domains.labels import parse_name  # the stored types make each command start slower
 
+    secret = own_name(client, "secret", secret)
     client.post(_PATH, {"Name": name, "Provider": provider, "Secret": secret, "Server": server})
     added = _wait_until_checked(client, parse_name(name))
     if added["Error"]:

@@ -10,6 +10,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import ParsedType
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS
+from pyswarm.cli.specs.own_names import find_object
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import SecretOrConfig
@@ -72,8 +73,8 @@ def _reference(kind: str, text: str) -> FileReference:
 
 
 def _reference_to(kind: str, name: str, file: FileTarget) -> FileReference:
-    """Returns a reference to the secret or config ``name``. A file without a name of its own gets that name."""
-    reference: FileReference = {"File": {**file, "Name": file["Name"] or name}}
+    """Returns a reference to the secret or config ``name``."""
+    reference: FileReference = {"File": file}
     reference[REFERENCE_KEYS[kind].name] = name
     return reference
 
@@ -83,29 +84,30 @@ CONFIG = ParsedType("config", lambda text: _reference("config", text))
 
 
 def resolved(client: Client, kind: str, given: tuple[FileReference, ...]) -> list[FileReference]:
-    """Returns the given references with the IDs of their secrets or configs, which it looks up by name.
+    """Returns the given references with the IDs and the own names of their secrets or configs. A file without a
+    name of its own gets that name.
 
     Raises CliError if one of them does not exist, or if two have the same target.
     """
     if not given:
         return []
     keys = REFERENCE_KEYS[kind]
-    targets = set()
-    for reference in given:
-        if reference["File"]["Name"] in targets:
-            raise CliError(f"duplicate {kind} target for {reference[keys.name]} not allowed")
-        targets.add(reference["File"]["Name"])
     # The filter can find more, as it matches beginnings of names.
-    found: list[SecretOrConfig] = client.listed(
+    listed: list[SecretOrConfig] = client.listed(
         f"{kind}s", {"name": [reference[keys.name] for reference in given]}
     )
-    ids = {obj["Spec"]["Name"]: obj["ID"] for obj in found}
-    references = [reference.copy() for reference in given]
-    for reference in references:
-        if reference[keys.name] not in ids:
-            raise CliError(f"{kind} not found: {reference[keys.name]}")
-        reference[keys.id] = ids[reference[keys.name]]
-    return references
+    by_name = {obj["Spec"]["Name"]: obj for obj in listed}
+    by_target: dict[str, FileReference] = {}
+    for wanted in given:
+        ref = wanted[keys.name]
+        if (found := by_name.get(ref) or find_object(client, kind, ref)) is None:
+            raise CliError(f"{kind} not found: {ref}")
+        reference, name = wanted.copy(), found["Spec"]["Name"]
+        reference[keys.id], reference[keys.name] = found["ID"], name
+        reference["File"] = {**wanted["File"], "Name": wanted["File"]["Name"] or name}
+        if by_target.setdefault(reference["File"]["Name"], reference) is not reference:
+            raise CliError(f"duplicate {kind} target for {ref} not allowed")
+    return list(by_target.values())
 
 
 def change(

@@ -25,6 +25,7 @@ from pyswarm.cli.specs.help_groups import SERVICE_OPTION_GROUPS
 from pyswarm.cli.specs.lists import apply_created, create_options
 from pyswarm.cli.specs.mode import is_job, mode_of, new_mode
 from pyswarm.cli.specs.networks import attachments
+from pyswarm.cli.specs.own_names import with_own_names
 from pyswarm.cli.specs.ports import ports_to_publish
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import apply_schedule
@@ -88,6 +89,7 @@ if TYPE_CHECKING:
 @pass_client
 def create(client: Client, image: str, args: tuple[str, ...], **given: Any) -> None:
     """Create a new service."""
+    given = with_own_names(client, given)
     spec = _spec(image, args, given)
     container = spec["TaskTemplate"]["ContainerSpec"]
     change(client, container, "secret", (), given["secret"])

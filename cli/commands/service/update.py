@@ -24,6 +24,7 @@ from pyswarm.cli.specs.help_groups import SERVICE_OPTION_GROUPS
 from pyswarm.cli.specs.lists import apply_updated, update_options
 from pyswarm.cli.specs.mode import updated_mode
 from pyswarm.cli.specs.networks import changed_attachments
+from pyswarm.cli.specs.own_names import with_own_names
 from pyswarm.cli.specs.ports import changed_ports, ports_to_publish, ports_to_remove, unpublished
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import apply_schedule
@@ -105,6 +106,7 @@ def update(client: Client, service: str, **given: Any) -> None:
             raise CliError("other flags may not be combined with --rollback")
         query["rollback"] = "previous"
     else:
+        given = with_own_names(client, given, spec)
         for what in not_there(spec, given):
             warn(None, [f"{service} has no {escaped(what)}, so it was not removed"])
         apply_shared(spec, given)

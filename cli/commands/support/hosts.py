@@ -119,7 +119,7 @@ def _chosen(nodes: list[Node], refs: Sequence[str]) -> list[Node]:
     """
 
     def is_called(node: Node, ref: str) -> bool:
-        return ref == _hostname(node) or (bool(ref) and node["ID"].startswith(ref))
+        return ref.casefold() == _hostname(node).casefold() or (bool(ref) and node["ID"].startswith(ref))
 
     for ref in refs:
         if not any(is_called(node, ref) for node in nodes):

@@ -26,7 +26,8 @@ def can_be_granted(file: Secret | Config, view: View) -> bool:
 def may_use(user: User, file: Secret | Config, view: View) -> bool:
     """Returns whether the user may give a secret or config to a service."""
     granted = user.secrets if isinstance(file, Secret) else user.configs
-    return sees(user, file, view) or (split_name(file.spec.name)[0] in granted and can_be_granted(file, view))
+    is_granted = split_name(file.spec.name)[0].casefold() in map(str.casefold, granted)
+    return sees(user, file, view) or (is_granted and can_be_granted(file, view))
 
 
 def with_external_files(view: View, service: Service | None = None) -> View:

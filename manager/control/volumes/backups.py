@@ -9,6 +9,7 @@ from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, bound_path, normalized
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, PyswarmError
+from pyswarm.common.ids import refers_to
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
@@ -233,7 +234,7 @@ class VolumeBackups(ControlHandlers):
             raise InvalidArgument(
                 "--replace keeps the volume's settings: change them with 'pyswarm volume update'"
             )
-        is_its_node = any(request.node in (volume.hostname, volume.node_id) for volume in found)
+        is_its_node = any(refers_to(request.node, volume.node_id, volume.hostname) for volume in found)
         target = await self._volumes.resolve(on_host(request.node if is_its_node else "", request.name))
         path = target.spec.name
         if path != request.name and all(bound_path(volume.options) != path for volume in found):
@@ -336,7 +337,7 @@ def _paths_in_question(
     """
     if not request.replace:
         # The same path on another host is other data.
-        existing = [volume for volume in existing if request.node in (volume.hostname, volume.node_id)]
+        existing = [volume for volume in existing if refers_to(request.node, volume.node_id, volume.hostname)]
     if caller is not None:
         existing = [volume for volume in existing if sees_listed(caller, volume, view)]
     return existing

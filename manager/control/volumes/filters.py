@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.ids import refers_to
 from pyswarm.common.types import VolumeInfo, VolumePrune
 
 Filters = Mapping[str, Sequence[str]]
@@ -45,8 +46,10 @@ def passes(volume: VolumeInfo, wanted: Filters) -> bool:
         and _any(wanted, "driver", volume.driver.__eq__)
         and _any(wanted, "name", volume.name.__contains__)
         and all(has_label(volume.labels, text) for text in wanted.get("label", ()))
-        and _any(wanted, "node", lambda ref: ref in (volume.node_id, volume.hostname))
-        and _any(wanted, "service", lambda ref: any(ref in (c.service_id, c.service_name) for c in volume.claims))
+        and _any(wanted, "node", lambda ref: refers_to(ref, volume.node_id, volume.hostname))
+        and _any(
+            wanted, "service", lambda ref: any(refers_to(ref, c.service_id, c.service_name) for c in volume.claims)
+        )
     )
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.recorded_paths import bound_path, innermost
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.ids import new_id
+from pyswarm.common.ids import new_id, refers_to
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
@@ -244,7 +244,7 @@ def _with_removed_nodes(view: View, ref: str) -> dict[str, Node]:
     removed = {}
     for volume in view.volumes.values():
         former = Dataset(volume).removed_host
-        if former is not None and ref in ("", volume.node_id, former.hostname):
+        if former is not None and (not ref or refers_to(ref, volume.node_id, former.hostname)):
             removed[volume.node_id] = Node(
                 id=volume.node_id, description=NodeDescription(hostname=former.hostname)
             )

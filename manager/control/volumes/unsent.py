@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
+from pyswarm.common.ids import refers_to
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Volume, VolumeQuery
@@ -141,7 +142,7 @@ async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | No
     if not node_ref or not is_path(path):
         return None
     for node in view.nodes.values():
-        if node_ref not in (node.id, node.description.hostname) or node.status.is_away:
+        if not refers_to(node_ref, node.id, node.description.hostname) or node.status.is_away:
             continue
         for copy in paths_in_place(view, node.id):
             if copy.source.spec.name != path or copy.volume.id not in callers_view(view).volumes:

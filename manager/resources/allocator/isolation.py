@@ -20,6 +20,7 @@ from pyswarm.common.docker.isolation_options import (
 )
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
+from pyswarm.common.ids import refers_to
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.text import abridged
@@ -48,6 +49,11 @@ def with_isolation(
     its stack, and FailedPrecondition if a node cannot filter.
     """
     present = {party.name: party for party in network.isolation.shared}
+    # An entry that is listed in another letter case than its service has can still be removed.
+    removed = {ref if ref in present else _own_name(visible, network, ref) for ref in removed}
+    added = {_own_name(visible, network, ref) for ref in added}
+    if shared is not None:
+        shared = {_own_name(visible, network, ref) for ref in shared}
     if unknown := sorted(set(removed) - present.keys()):
         raise InvalidArgument(f"network {network.spec.name} does not share {abridged(unknown)}")
     names = parse_shared({*(present if shared is None else shared), *added} - set(removed))
@@ -61,8 +67,18 @@ def with_isolation(
         _require_isolable(network)
     if _STRICTNESS.index(isolation.mode) > _STRICTNESS.index(network.isolation.mode):
         _require_filters(view.nodes.values())
-    spec = replace(network.spec, options=_options(network.spec.options, isolation.mode, names))
+    spec = replace(network.spec, options=_options(visible, network, isolation.mode, names))
     return replace(network, spec=spec, isolation=isolation)
+
+
+def _own_name(view: View, network: Network, ref: str) -> str:
+    """Returns the name of the service that ``ref`` means. Returns ``ref`` itself if it is the name of one of the
+    network's standalone containers, or if there is no such service yet.
+    """
+    if any(task.is_attachment and task.name == ref for task in view.tasks.by_network(network.id)):
+        return ref
+    services = view.services.named(ref) or view.services.values()
+    return next((service.spec.name for service in services if refers_to(ref, service.id, service.spec.name)), ref)
 
 
 def find_party(view: View, network: Network, name: str) -> Party | None:
@@ -85,14 +101,16 @@ def _expected_party(network: Network, name: str) -> Party:
     return Party(name=name, stack=name.rpartition("_")[0])
 
 
-def _options(given: dict[str, str], mode: IsolationMode, names: tuple[str, ...]) -> dict[str, str]:
+def _options(view: View, network: Network, mode: IsolationMode, names: tuple[str, ...]) -> dict[str, str]:
     """Returns a network's options with these settings. An option that means the same keeps its spelling, as tools
     would take another spelling for a change.
     """
+    given = network.spec.options
     options = dict(given)
     if (asked_mode(given) or IsolationMode.OFF) is not mode:
         options[ISOLATE_OPTION] = mode.value
-    if (asked_shared(given) or ()) != names:
+    listed = asked_shared(given) or ()
+    if listed != names and {_own_name(view, network, ref) for ref in listed} != set(names):
         options[SHARED_OPTION] = ",".join(names)
     return options
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.ids import refers_to
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
@@ -46,9 +47,9 @@ def plan_recovery(
     node would break up.
     """
     lost = _lost_nodes(view)
-    chosen = [node for node in lost if not refs or node.id in refs or node.hostname in refs]
+    chosen = [node for node in lost if not refs or any(refers_to(ref, node.id, node.hostname) for ref in refs)]
     for ref in refs:
-        if not any(ref in (node.id, node.hostname) for node in chosen):
+        if not any(refers_to(ref, node.id, node.hostname) for node in chosen):
             raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
     ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
     planner = GroupPlanner(
@@ -80,7 +81,7 @@ def _lost_nodes(view: View) -> list[LostNode]:
 
 
 def _named(ready: Sequence[Node], ref: str) -> Node:
-    found = [node for node in ready if ref in (node.id, node.description.hostname)]
+    found = [node for node in ready if refers_to(ref, node.id, node.description.hostname)]
     if not found:
         raise NotFound(f"no node that is ready is called {excerpt(ref)}")
     if len(found) > 1:

@@ -124,6 +124,13 @@ async def test_hosts_that_are_lost_or_old_are_named_and_the_others_collected(api
     assert "add --ssh USER@HOST" in warnings
 
 
+async def test_a_node_is_chosen_by_its_id_or_in_any_letter_case(api: UserApi) -> None:
+    for ref in ("OLD", api.cluster.store.view.nodes.find("old").id):
+        _, warnings = await archive(api.rig.host, "--node", ref)
+        assert "left out host old" in warnings
+        assert "left out host lost" not in warnings
+
+
 async def test_a_host_is_collected_over_ssh_and_others_can_be_left_out(api: UserApi) -> None:
     files, warnings = await archive(api.rig.host, "--ssh", "root@127.0.0.1", "--node", "old")
     assert hosts_in(files) == {"h1", "old"}

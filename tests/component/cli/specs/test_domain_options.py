@@ -144,7 +144,6 @@ async def test_a_domain_in_the_labels_of_containers_is_changed_without_touching_
         ("--domain=", 2, 'for "--domain" flag: invalid domain'),
         ("--domain-port=http", 2, "it must be a number from 1 to 65535"),
         ("--domain-port=80", 1, "needs a service with a domain"),
-        ("--domain-certificate=tls", 1, "needs a service with a domain"),
     ],
 )
 def test_wrong_options_are_refused_before_a_daemon_is_asked(option: str, code: int, error: str) -> None:

@@ -35,7 +35,7 @@ def read(text: str) -> dict[str, object]:
     ],
 )
 def test_references_to_secrets_are_parsed(text: str, changes: dict[str, object]) -> None:
-    assert read(text) == {"Name": "tok", "UID": "0", "GID": "0", "Mode": 0o444, "source": "tok", **changes}
+    assert read(text) == {"Name": "", "UID": "0", "GID": "0", "Mode": 0o444, "source": "tok", **changes}
 
 
 @pytest.mark.parametrize(
