@@ -3,7 +3,8 @@
 1. A copy gets only the fields of the spec that are listed here. A new field is left out until it is added.
 2. A copy mounts only tmpfs, the drill's own volumes, and paths inside the drill's directory.
 3. A copy has none of the spec's labels, and those of its image are empty, so that no other program acts on it.
-4. A copy is on the sealed bridge only, has no name server but the engine's, and cannot forge packets.
+4. A copy is on the sealed bridge only, has no name server but the engine's, and cannot forge packets. The
+   copy of a sidecar is in the network namespace of another copy instead.
 5. A copy has a memory limit, and is the first to be killed for lack of memory.
 """
 
@@ -125,6 +126,15 @@ def sealed(config: Mapping[str, Any], network: str, aliases: Sequence[str] = ())
             "OomScoreAdj": _HIGHEST_OOM_SCORE,
         },
     }
+
+
+def joined(config: Mapping[str, Any], owner: str) -> dict[str, Any]:
+    """Returns the result of ``sealed`` for a sidecar, which shares the network namespace of the drill's
+    container ``owner``. The engine refuses such a container if it has network settings of its own.
+    """
+    host = {key: value for key, value in config["HostConfig"].items() if key not in ("Dns", "DnsSearch")}
+    own = {key: value for key, value in config.items() if key not in ("NetworkingConfig", "Hostname")}
+    return {**own, "HostConfig": {**host, "NetworkMode": f"container:{owner}"}}
 
 
 def copy_config(

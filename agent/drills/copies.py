@@ -11,6 +11,7 @@
 6. The job of a rehearsal starts once those that it depends on are healthy, and has to exit with 0. If it has such
    dependencies, it gets one try, because a second run could hide a migration that is half done. The copies that
    wait for a job do not start without its success.
+7. A sidecar starts once its owner runs. It fails with its owner, whose next start has another network namespace.
 """
 
 import asyncio
@@ -58,6 +59,8 @@ class Copies:
         self.reports = {service.name: CopyReport(name=service.name) for service in order.services}
         #: The copies for which their dependants still have to wait.
         self._awaited: set[str] = set()
+        #: The copies whose containers have not been started in this round.
+        self._unstarted: set[str] = set()
         #: The jobs that have not completed, and the copies that have not started because of these jobs.
         self._unready = {service.name for service in order.services if service.is_job}
         #: The memory limit of each copy.
@@ -75,7 +78,9 @@ class Copies:
         waiting = list(created)
         while waiting:
             self._awaited = {service.name for service in waiting}
+            self._unstarted = set(self._awaited)
             await _all(self._start(service) for service in waiting)
+            self._fail_sidecars_of_failed_owners(waiting)
             failed = [service for service in waiting if self.reports[service.name].healthy_after_s is None]
             if failed == waiting:
                 break
@@ -126,9 +131,9 @@ class Copies:
 
     async def _start(self, service: DrillService) -> None:
         """Starts a copy after those that it depends on, and waits until it is healthy or has failed."""
-        while not self._awaited.isdisjoint(service.depends_on):
+        while not self._awaited.isdisjoint(service.depends_on) or service.owner in self._awaited & self._unstarted:
             await self._clock.sleep(_POLL_S)
-        if not self._unready.isdisjoint(service.depends_on):
+        if not self._unready.isdisjoint(service.depends_on) or service.owner in self._unready:
             self._unready.add(service.name)
             self._awaited.discard(service.name)
             return
@@ -138,6 +143,7 @@ class Copies:
         self._update(service, state=DrillCopyState.STARTING)
         async with self._noting_failure(service, DrillCause.START):
             await uninterrupted(self._engine.start(name))
+            self._unstarted.discard(service.name)
             if service.is_job:
                 await self._until_completed(service, started_s)
                 self._unready.discard(service.name)
@@ -157,6 +163,15 @@ class Copies:
             if (await self._inspect(service)).health == "unhealthy":
                 await self._until_healthy(service, started_s)
             self._note_success(service, DrillCopyState.HEALTHY, started_s)
+
+    def _fail_sidecars_of_failed_owners(self, services: Iterable[DrillService]) -> None:
+        for service in services:
+            is_healthy_sidecar = service.owner and self._is(service, DrillCopyState.HEALTHY)
+            if is_healthy_sidecar and self.reports[service.owner].state is DrillCopyState.FAILED:
+                self._update(service, healthy_after_s=None)
+                self.note_failure(
+                    service, DrillCause.START, f"it uses the network of {service.owner}, which has failed"
+                )
 
     def _note_success(self, service: DrillService, state: DrillCopyState, started_s: float) -> None:
         self._awaited.discard(service.name)

@@ -11,7 +11,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from pyswarm.agent.drills import room
-from pyswarm.agent.drills.containers import allowed_part, copy_config, engine_name, require_same_volumes, sealed
+from pyswarm.agent.drills.containers import (
+    allowed_part,
+    copy_config,
+    engine_name,
+    joined,
+    require_same_volumes,
+    sealed,
+)
 from pyswarm.agent.drills.copies import Copies
 from pyswarm.agent.drills.data import CopiedData, remove_directory
 from pyswarm.agent.drills.failure import DrillFailed, failing_as
@@ -201,7 +208,10 @@ class Drills:
             )
             config = with_cpus_at_most(config, node.resources.nano_cpus)
             aliases = sorted({service.name, f"tasks.{service.name}", *service.aliases})
-            await uninterrupted(self._engine.drills.create_container(name, sealed(config, network, aliases)))
+            config = sealed(config, network, aliases)
+            if service.owner:
+                config = joined(config, drill.names[service.owner])
+            await uninterrupted(self._engine.drills.create_container(name, config))
 
     async def _with_disks_watched(self, work: Coroutine[Any, Any, None]) -> None:
         """Runs ``work``. Raises DrillFailed as soon as the disk of the restored data or a disk of the engine is

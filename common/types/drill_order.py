@@ -83,6 +83,9 @@ class DrillService(Object, frozen=True):
     is_job: bool = False
     #: If the copy has a newer image: the ``VOLUME`` paths of today's image at which the service has data.
     volume_paths: tuple[str, ...] = ()
+    #: If it is a sidecar: the name of the service whose copy's network namespace it joins, which comes earlier in
+    #: the order. A node of the previous release does not get such a copy.
+    owner: str = ""
 
     @property
     def name(self) -> str:

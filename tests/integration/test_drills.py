@@ -328,3 +328,17 @@ async def test_a_job_runs_once_and_its_dependants_need_its_success(
         assert (report.error, report.services[1].log) == ("migrate: it exited with 3", "3")
     else:
         assert (states, report.level) == (["healthy", "completed", "healthy", "healthy"], DrillLevel.STARTED)
+
+
+async def test_a_sidecar_joins_its_owner_and_starts_again_with_it(dockerd: Dockerd, tmp_path: Path) -> None:
+    async with drill_host(dockerd, tmp_path) as host:
+        data = await host.back_up("db", {"orders": "3"})
+        # The owner fails at first, and its port is that of the sidecar.
+        script = "test -e /tmp/tried && exec sleep 600; touch /tmp/tried; sleep 1; exit 1"
+        owner = a_copy(
+            "tunnel", script, _healthy_if("test -e /tmp/tried && wget -qO- 127.0.0.1/orders && sleep 2")
+        )
+        sidecar = a_copy("db", _SERVER, mounts=_DATA, owner="tunnel")
+        client = a_copy("web", "exec sleep 600", check=("wget", "-qO-", "tunnel/orders"))
+        report = await host.drill(DrillOrder((data,), (owner, sidecar, client), settle_s=0.1, timeout_s=30))
+    assert (report.error, report.level) == ("", DrillLevel.CHECKED)

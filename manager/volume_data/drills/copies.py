@@ -25,7 +25,7 @@ from pyswarm.common.docker.recorded_paths import (
 )
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.services.drill_labels import check_command, is_skipped
-from pyswarm.common.types import Mount, TaskSpec, Volume
+from pyswarm.common.types import Mount, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.drill_order import DrillMount, DrillService
 from pyswarm.common.volumes.names import is_path
@@ -91,7 +91,7 @@ def copy_of(view: View, past: PastService, available: ProjectBackups) -> Service
     """
     if is_skipped(past.latest_spec):
         return Omission(f"it has the label {DRILL_SKIP_LABEL}", is_excused=True)
-    if need := _need_of_host(past.task.spec):
+    if need := _need_of_host(past):
         return Omission(need, is_excused=True)
     omissions = [Omission(past.obstacle)] if past.obstacle else []
     check = check_of(view, past, available.project)
@@ -118,17 +118,18 @@ def copy_of(view: View, past: PastService, available: ProjectBackups) -> Service
         ports=_required_ports(past),
         check=check,
         is_job=past.is_job,
+        owner=past.owner,
     )
     return ServiceCopy(service, volumes)
 
 
-def _need_of_host(spec: TaskSpec) -> str:
+def _need_of_host(past: PastService) -> str:
     """Returns what a task needs of its host that a sealed copy cannot have, as a clause, or an empty text."""
-    options = spec.pyswarm
+    spec, options = past.task.spec, past.task.spec.pyswarm
     added = {name.upper().removeprefix("CAP_") for name in spec.container_spec.capability_add}
     if any(network.target == "host" for network in spec.networks):
         return "it needs the host's network"
-    if options.network_service:
+    if options.network_service and not past.owner:
         return f"it needs the network namespace of {options.network_service}"
     if "host" in (options.pid_mode, options.ipc_mode):
         return "it needs a namespace of the host"

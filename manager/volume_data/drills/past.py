@@ -47,11 +47,25 @@ class PastService(NamedTuple):
     is_job: bool = False
     #: Whether it is a job that the drill runs, as only a rehearsal does.
     is_run: bool = False
+    #: For a sidecar that gets a copy, as it does only in a rehearsal: the service whose network namespace it uses.
+    owner: str = ""
 
     @property
     def latest_spec(self) -> ServiceSpec:
         """The service's present spec, or the past spec if the service is gone."""
         return self.present.spec if self.present is not None else self.spec
+
+    @property
+    def needed_names(self) -> list[str]:
+        """The names of the service's dependencies, and of its ``owner``."""
+        names = [needed.service for needed in self.spec.pyswarm.depends_on]
+        return [*names, self.owner] if self.owner else names
+
+    @property
+    def awaits_healthy_owner(self) -> bool:
+        """Whether the service depends on the health of its ``owner``."""
+        dependencies = self.spec.pyswarm.depends_on
+        return any((needed.service, needed.condition) == (self.owner, "healthy") for needed in dependencies)
 
 
 def present_services(view: View, project: str) -> list[Service]:

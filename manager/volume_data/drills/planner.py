@@ -16,10 +16,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import in_quotes
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import abridged, excerpt
-from pyswarm.common.types import Volume
+from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.drill import DrillPlan, DrillRequest, LeftOutService
 from pyswarm.common.types.drill_order import DrillService
@@ -91,6 +92,10 @@ def plan_copies(
     for name, copy in list(copies.items()):
         if not hosts.fits(copy.service.task, node):
             omissions[name] = Omission(f"{node.display_name} does not meet its constraints or its platform")
+            del copies[name]
+    for name, copy in list(copies.items()):
+        if reason := _why_no_namespace(copy.service, copies, omissions, node):
+            omissions[name] = Omission(reason, is_excused=True)
             del copies[name]
     started = _in_start_order(past, copies)
     unchecked = [name for name in sorted(omissions) if check_of(view, past[name], project)]
@@ -168,6 +173,22 @@ def _copies(
     return copies, omissions
 
 
+def _why_no_namespace(
+    service: DrillService, copies: Mapping[str, ServiceCopy], omissions: Mapping[str, Omission], node: Node
+) -> str:
+    """Returns why the copy of a sidecar cannot join its owner's copy on the node, or an empty text."""
+    if not service.owner:
+        return ""
+    need = f"it needs the network namespace of {service.owner}"
+    if service.owner in omissions:
+        return f"{need}, which is left out because {omissions[service.owner].reason}"
+    if service.owner not in copies:
+        return f"{need}, which does not run"
+    if not previous_release.runs_this_release(node.description):
+        return f"{need}, and {node.display_name} has to be upgraded for that"
+    return ""
+
+
 def _task_memory_bytes(view: View, service_id: str, usage: Usage) -> int:
     """Returns the memory that one live task of the service uses on average, or 0 if that is not known."""
     running = sum(task.status.has_process for task in view.tasks.by_service(service_id))
@@ -177,7 +198,7 @@ def _task_memory_bytes(view: View, service_id: str, usage: Usage) -> int:
 
 def _in_start_order(past: Mapping[str, PastService], copies: Mapping[str, ServiceCopy]) -> list[ServiceCopy]:
     """Returns the copies in their order of starting, with their dependencies and whether they are optional."""
-    graph = {name: [needed.service for needed in past[name].spec.pyswarm.depends_on] for name in sorted(past)}
+    graph = {name: past[name].needed_names for name in sorted(past)}
     try:
         order = [name for name in TopologicalSorter(graph).static_order() if name in past]
     except CycleError as exc:
@@ -190,6 +211,9 @@ def _in_start_order(past: Mapping[str, PastService], copies: Mapping[str, Servic
         awaited[name] = set()
         for needed in graph[name]:
             awaited[name] |= {needed} if needed in copies else awaited.get(needed, set())
+        if (owner := past[name].owner) and not past[name].awaits_healthy_owner:
+            # The owner may become healthy only once its sidecar listens on its port.
+            awaited[name].discard(owner)
         copy = copies.get(name)
         tests_data = copy is not None and (copy.volumes or copy.service.check)
         if not tests_data and not doubtful.isdisjoint(graph[name]):

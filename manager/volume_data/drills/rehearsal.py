@@ -12,6 +12,7 @@
 6. A newer image can reveal a service's secrets and configs, and a limited user may be the one who pushes it. So
    the user needs the grants for the changed services. A scheduled rehearsal needs them of each limited operator of
    the stack, as these can turn it on and read its output.
+7. The copy of a sidecar joins the copy of its owner. Unless rule 3 needs the sidecar, it is optional.
 """
 
 import hashlib
@@ -29,6 +30,7 @@ from pyswarm.common.docker.image_volumes import UNCHECKED, added_volumes, moved_
 from pyswarm.common.docker.labels import IMAGE_CHECK_LABEL, SCHEDULE_LABEL
 from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.services.sidecars import owner_name
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service, Task, User, Volume
 from pyswarm.common.types.drill import DrillPlan, DrillRequest, ImageChange, Rehearsal
@@ -121,7 +123,7 @@ def plan_rehearsal(
         )
     copies = []
     for copy in drill.services:
-        own = replace(copy, is_optional=copy.is_optional and copy.name not in required)
+        own = replace(copy, is_optional=(copy.is_optional or bool(copy.owner)) and copy.name not in required)
         if (change := tested.get(copy.name)) is not None:
             by_digest = f"{repository_of(change.new.partition('@')[0])}@{change.new.partition('@')[2]}"
             own = _with_image(own, by_digest, _volume_paths(copy.task, available.volumes))
@@ -163,7 +165,9 @@ def record(tx: Transaction, rehearsal: Rehearsal) -> None:
 
 def _todays_services(view: View, services: Iterable[Service], changed: Collection[str]) -> dict[str, PastService]:
     """Returns the services by name, with the jobs that are run by rule 2."""
-    past = {service.spec.name: as_today(view, service) for service in services}
+    past = {
+        service.spec.name: as_today(view, service)._replace(owner=owner_name(service.spec)) for service in services
+    }
     for name, service in past.items():
         if service.is_job:
             past[name] = service._replace(is_run=name in changed and SCHEDULE_LABEL not in service.spec.labels)
@@ -192,11 +196,12 @@ def _required(past: Mapping[str, PastService], changed: Iterable[str]) -> set[st
     required = {*changed, *(name for name, service in past.items() if service.is_run)}
     seen, waiting = set(required), list(required)
     while waiting:
-        for name in (needed.service for needed in past[waiting.pop()].spec.pyswarm.depends_on):
+        for name in past[waiting.pop()].needed_names:
             if name in past and name not in seen:
                 seen.add(name)
                 waiting.append(name)
-    return required | {name for name in seen if _writes_data(past[name].task)}
+    required |= {name for name in seen if _writes_data(past[name].task)}
+    return required | {past[name].owner for name in required if past[name].owner}
 
 
 def _unrestored_peers(

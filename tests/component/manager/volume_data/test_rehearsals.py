@@ -15,6 +15,7 @@ from support.simulated.registry import Registry, simulated_registry
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import GivenAuth, TaskState, User
 from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillLevel, DrillReport
@@ -464,3 +465,24 @@ def test_the_summary_has_the_verdict_of_a_scheduled_rehearsal_which_leaves_the_d
         assert "hush" not in json.dumps(messages)
         drills = admin.world.store.view.drills.find("app")
         assert (drills.last.outcome, drills.shortfalls) == ("passed", 0)
+
+
+def test_a_sidecar_is_rehearsed_in_the_network_namespace_of_its_owner(shop: Shop) -> None:
+    joins = {"network_mode": "service:tunnel"}
+    shop.deploy(tunnel={"image": TOOL}, behind={"image": APP, **joins}, beside={"image": TOOL, **joins})
+    shop.rehearse()
+    copies = shop.copies()
+    assert list(copies).index("app_tunnel") < list(copies).index("app_behind")
+    sidecars = (copies["app_behind"], copies["app_beside"])
+    assert [(copy.owner, copy.depends_on, copy.is_optional) for copy in sidecars] == [
+        ("app_tunnel", (), False),
+        ("app_tunnel", (), True),
+    ]
+    with mock.patch.object(previous_release, "runs_this_release", return_value=False):
+        assert "has to be upgraded" in shop.run("compose drill --pull", is_ok=False)
+
+
+def test_a_sidecar_is_not_rehearsed_without_its_owner(shop: Shop) -> None:
+    tunnel = {"image": TOOL, "labels": {"pyswarm.drill.skip": "true"}}
+    shop.deploy(tunnel=tunnel, behind={"image": APP, "network_mode": "service:tunnel"})
+    assert "namespace of app_tunnel, which is left out because" in shop.run("compose drill --pull", is_ok=False)
