@@ -46,7 +46,8 @@ class EngineErrorResponse(PyswarmError):
     """An error response of a Docker Engine, whose status and message are passed on to the client."""
 
     def __init__(self, status: int, message: str) -> None:
-        super().__init__(message)
+        # Each of a registry's errors has a line.
+        super().__init__(" ".join(message.split()))
         self.http_status = status  # type: ignore[misc]
 
     @property

@@ -131,6 +131,8 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     has_tty: bool = False
     #: The service that the container's label names, in pyswarm or in Docker Swarm.
     service_id: str = ""
+    #: The engine's ID of the container's image. Only an inspection has it.
+    image_id: str = ""
 
 
 class EngineEvent(msgspec.Struct, frozen=True):
@@ -283,6 +285,10 @@ class Engine(Protocol):
         """Returns the TCP ports that a container's image exposes. Raises NoSuchContainer if the container does not
         exist.
         """
+        ...
+
+    async def image_digests(self, image_id: str) -> Sequence[str]:
+        """Returns the references of the form ``REPOSITORY@DIGEST`` that the engine has for an image."""
         ...
 
     async def disk_usage(self, name: str) -> int:

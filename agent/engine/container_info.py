@@ -57,6 +57,7 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         started_s=_seconds(state.get("StartedAt", _NEVER)),
         has_tty=bool(config.get("Tty")),
         service_id=(config.get("Labels") or {}).get(SERVICE_ID_LABEL, ""),
+        image_id=str(shown.get("Image", "")),
     )
 
 

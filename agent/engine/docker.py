@@ -191,12 +191,28 @@ class DockerEngine:
         except EngineRefusal as exc:
             is_limited = refusal_in(str(exc)) is RegistryRefusal.RATE_LIMIT
             return TagLookup(
-                error=str(exc), is_rate_limited=is_limited or exc.status == HTTPStatus.TOO_MANY_REQUESTS
+                error=str(exc),
+                is_rate_limited=is_limited or exc.status == HTTPStatus.TOO_MANY_REQUESTS,
+                is_refused=_denies_access(exc),
             )
         return TagLookup(digest=found["Descriptor"]["digest"])
 
     async def _ask_registry(self, image: str, auth: RegistryAuth, timeout_s: float | None = None) -> Any:
-        headers = {"X-Registry-Auth": auth.value} if auth.value else {}
+        """Returns the registry's description of an image. If the registry refuses the credentials, it is asked
+        again with their fallback, within the same timeout.
+        """
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        try:
+            return await self._distribution(image, auth.value, timeout_s)
+        except EngineRefusal as exc:
+            if not auth.fallback or not _denies_access(exc):
+                raise
+        left_s = None if timeout_s is None else max(1, int(timeout_s - (loop.time() - began_s)))
+        return await self._distribution(image, auth.fallback, left_s)
+
+    async def _distribution(self, image: str, auth: str, timeout_s: float | None) -> Any:
+        headers = {"X-Registry-Auth": auth} if auth else {}
         async with self._client.call("distribution", timeout_s=timeout_s):
             return await self._client.docker._query_json(f"distribution/{with_tag(image)}/json", headers=headers)
 
@@ -391,6 +407,10 @@ class DockerEngine:
         own list also has its published ports.
         """
         return await self._images.tcp_ports(str((await self._show(name))["Image"]))
+
+    async def image_digests(self, image_id: str) -> Sequence[str]:
+        """Returns the references of the form ``REPOSITORY@DIGEST`` that the engine has for an image."""
+        return await self._images.digests(image_id)
 
     async def disk_usage(self, name: str) -> int:
         """Returns the size of a container's writable layer, in bytes."""
@@ -616,6 +636,12 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     if action == ignored_action:
         return None
     return EngineEvent(task_id, action, str(actor.get("ID", "")))
+
+
+def _denies_access(exc: EngineRefusal) -> bool:
+    """Returns whether the error of a lookup says that the registry has refused the credentials."""
+    has_status = exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+    return has_status or refusal_in(str(exc)) is RegistryRefusal.ACCESS
 
 
 def _container_error(exc: EngineError, name: str) -> EngineError:

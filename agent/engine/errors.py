@@ -3,6 +3,7 @@
 from typing import ClassVar
 
 from pyswarm.common.causes import ErrorCause
+from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.types.image import INCOMPLETE_REMEDY
 
@@ -38,7 +39,10 @@ class NoSuchImage(EngineError):
         super().__init__(f"No such image: {image}: {reason}" if reason else f"No such image: {image}")
         self.reason = reason
         self.because(ErrorCause.NO_IMAGE)
-        if any(sign in reason.lower() for sign in _SIGNS_OF_NO_ACCESS):
+        if (
+            any(sign in reason.lower() for sign in _SIGNS_OF_NO_ACCESS)
+            or refusal_in(reason) is RegistryRefusal.ACCESS
+        ):
             self.because(ErrorCause.NO_ACCESS)
 
 

@@ -5,8 +5,9 @@ credentials with another one.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
+from typing import Any
 from weakref import WeakValueDictionary
 
 import aiohttp
@@ -19,7 +20,9 @@ from pyswarm.agent.engine.localimages import MAX_REMEMBERED_IMAGES, LocalImages
 from pyswarm.agent.engine.pull_limits import PullLimits
 from pyswarm.agent.engine.pulls import Pull, Pulls, PullTimeouts, parse_progress
 from pyswarm.agent.engine.versions import manifests_wait
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.image import with_tag
+from pyswarm.common.errors import causes_of
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.types import RegistryAuth
 
@@ -70,14 +73,21 @@ class EngineImages:
 
     async def tcp_ports(self, image_id: str) -> list[int]:
         """Returns the TCP ports that an image exposes; an empty list if the image was removed by force."""
+        shown = await self._inspected(image_id)
+        return exposed_tcp_ports((shown.get("Config") or {}).get("ExposedPorts") or ())
+
+    async def digests(self, image_id: str) -> list[str]:
+        """Returns an image's ``RepoDigests``; an empty list if the image was removed by force."""
+        return list((await self._inspected(image_id)).get("RepoDigests") or ())
+
+    async def _inspected(self, image_id: str) -> Mapping[str, Any]:
         try:
             async with self._client.call("image_inspect"):
-                shown = await self._client.docker.images.inspect(image_id)
+                return await self._client.docker.images.inspect(image_id)
         except EngineRefusal as exc:
             if exc.status == 404:
-                return []
+                return {}
             raise
-        return exposed_tcp_ports((shown.get("Config") or {}).get("ExposedPorts") or ())
 
     async def _has(self, image: str) -> bool:
         """Asks the engine whether it has the image, and remembers the answer."""
@@ -97,7 +107,17 @@ class EngineImages:
         """Pulls the image, even if this host has it. Raises NoSuchImage if the registry does not deliver the
         image, or its rate limit has recently refused a pull from the same repository with the same credentials.
         Raises PullQueued if the pull seems to have waited too long for the engine's other pulls.
+
+        If the registry refuses the credentials, the pull is repeated with their fallback.
         """
+        try:
+            await self._pull_within_limit(image, RegistryAuth(auth.value))
+        except NoSuchImage as exc:
+            if not auth.fallback or ErrorCause.NO_ACCESS not in causes_of(exc):
+                raise
+            await self._pull_within_limit(image, RegistryAuth(auth.fallback))
+
+    async def _pull_within_limit(self, image: str, auth: RegistryAuth) -> None:
         loop = asyncio.get_running_loop()
         if reason := self._limits.refusal(image, auth, loop.time()):
             raise NoSuchImage(image, reason)

@@ -338,6 +338,7 @@ class TaskManager(TaskDriver):
         return msgspec.structs.replace(
             transitions.hanging(self.record.status, self._timer.hang),
             image_port=self.image_port,
+            image_digests=self._observer.image_digests or (),
             traits=traits and msgspec.structs.replace(traits, open_ports=listening.open_ports),
             has_listened=listening.has_listened,
         )

@@ -1,7 +1,10 @@
 """Derives a task's status from its container, as the engine shows it."""
 
+from contextlib import suppress
+
 from pyswarm.agent.engine import (
     ContainerInfo,
+    EngineError,
     NoSuchContainer,
 )
 from pyswarm.agent.tasks import transitions
@@ -9,7 +12,7 @@ from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.driver import TaskDriver
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.agent.tasks.lost_networks import lost_networks
-from pyswarm.agent.tasks.traits import traits_of
+from pyswarm.agent.tasks.traits import registry_digests, traits_of
 from pyswarm.agent.tasks.watches.all import Watches
 from pyswarm.agent.tasks.watches.port_readiness import (
     describe_closed,
@@ -40,6 +43,7 @@ class ContainerObserver:
         self.is_outdated = not driver.state.ended
         #: See the fields of these names in ``TaskStatus``.
         self.image_port = 0
+        self.image_digests: tuple[str, ...] | None = None
         self.traits: ContainerTraits | None = None
         self._starting_since_s: float | None = None
 
@@ -89,6 +93,7 @@ class ContainerObserver:
         self.shown = container
         if container is not None and container.started:
             self.is_unstarted = False
+            await self._report_image_digests(container)
         if container is not None and container.running and not transitions.has_exited(self._status):
             container = self._watches.health.with_result(container)
             self._context.networks.introduce(self._task, container)
@@ -187,6 +192,20 @@ class ContainerObserver:
             ports = await self._context.engine.image_ports(self._task.container_name)
             self.image_port = ports[0] if len(ports) == 1 else DEFAULT_HTTP_PORT
             self._driver.report_again()
+
+    async def _report_image_digests(self, container: ContainerInfo) -> None:
+        """Tells the managers once which of a registry's images the container runs, if the task's spec does not
+        say so.
+        """
+        task = self._task
+        if self.image_digests is not None or task.build_architecture or "@" in task.spec.container_spec.image:
+            return
+        # The task does not depend on the answer, and its next inspection asks again.
+        with suppress(EngineError):
+            references = await self._context.engine.image_digests(container.image_id)
+            self.image_digests = registry_digests(task, container.image_id, references)
+            if self.image_digests and self.image_digests != task.status.image_digests:
+                self._driver.report_again()
 
     def _report_traits(self, container: ContainerInfo) -> None:
         """Determines the container's traits once: whether it has both an exposed port and a health check, and

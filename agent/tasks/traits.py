@@ -3,10 +3,13 @@ because they depend on the image too: whether the container has an exposed port 
 from its image with data to keep. Pure.
 """
 
+from collections.abc import Iterable
+
 from pyswarm.agent.engine import ContainerInfo
+from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import is_cache, mounted_paths
 from pyswarm.common.types import Task
-from pyswarm.common.types.task import ContainerTraits
+from pyswarm.common.types.task import MAX_IMAGE_DIGESTS, ContainerTraits
 
 
 def traits_of(task: Task, container: ContainerInfo) -> ContainerTraits:
@@ -20,3 +23,17 @@ def traits_of(task: Task, container: ContainerInfo) -> ContainerTraits:
         has_checked_port=bool(container.exposed_ports) and container.health_check is not None,
         has_image_volume=bool(volumes) and not is_cache(task.service_labels, spec),
     )
+
+
+def registry_digests(task: Task, image_id: str, references: Iterable[str]) -> tuple[str, ...]:
+    """Returns the digests that a task's image has in the registry that the task names. ``references`` are the
+    image's ``RepoDigests``.
+
+    containerd's image store lists the ID of every image as a digest, also that of a build. Such a digest counts
+    only if no host had the image when the service was deployed.
+    """
+    repository = repository_of(task.spec.container_spec.image)
+    digests = {name.partition("@")[2] for name in references if repository_of(name) == repository}
+    if task.image_key:
+        digests.discard(image_id)
+    return tuple(sorted(digests)[:MAX_IMAGE_DIGESTS])

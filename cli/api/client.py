@@ -319,6 +319,9 @@ class Client:
         if code == SwarmLocked.code:
             # The API has Docker's text, which names Docker's command.
             message = f"the swarm is locked at {self.host}: run 'pyswarm swarm unlock' on that manager"
+        if not code:
+            # This is the engine's own error, in which each of a registry's errors has a line.
+            message = " ".join(message.split())
         return DaemonError(reply.status, message, code, causes)
 
     def _not_pyswarm_error(self, name: str) -> NotPyswarm:

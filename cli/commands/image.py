@@ -26,7 +26,7 @@ from pyswarm.cli.shared.output import (
     warn,
 )
 from pyswarm.cli.shared.units import ago, human_duration, human_size
-from pyswarm.cli.specs.image_checks import OUTDATED_PATH, check_images, unchecked_lines
+from pyswarm.cli.specs.image_checks import OUTDATED_PATH, check_images, left_out_lines, unchecked_lines
 from pyswarm.cli.tasks.progress.images import arrival_state, push_progress
 
 _COLUMNS = {
@@ -160,6 +160,8 @@ def outdated(client: Client, form: str | None) -> None:
         for image in answer["Images"]
     ]
     list_rows(rows, _OUTDATED_COLUMNS, form, ("Project", "Service", "Image", "Since"))
+    for line in left_out_lines(answer):
+        note(line)
     fail_with([f"Error: {line}" for line in unchecked_lines(answer)])
 
 

@@ -42,8 +42,9 @@ def login(
 ) -> None:
     """Log the swarm in to a registry.
 
-    All hosts then pull images from there with these credentials, for services that have none of their own
-    (--with-registry-auth). Tasks that start later use those of the last login. SERVER defaults to Docker Hub.
+    All hosts then pull images from there with these credentials, unless the registry accepts a service's own
+    credentials (--with-registry-auth). Tasks that start later use those of the last login. SERVER defaults to
+    Docker Hub.
     """
     if lists:
         if registry or username is not None or password is not None or password_stdin:

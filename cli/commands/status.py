@@ -206,6 +206,12 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
         lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
         lines += _wrapped("  Verdict:", notice["Verdict"])
         lines += _command_lines(notice["Command"], rights)
+    for notice in found.get("FailingChecks", ()):
+        lines += _wrapped("NOTICE", notice["Title"])
+        lines += _wrapped("  Cause:", notice["Reason"])
+        lines += _wrapped("  Remedy:", notice["Remedy"])
+        for line in notice["Commands"]:
+            lines += _command_lines(line, rights)
     if found.get("RecoveryKeyUnseen"):
         lines += _wrapped("NOTICE", "The daily backups are in clear text until you save the recovery key")
         lines += _command_lines(command_line("pyswarm backup key"), rights)

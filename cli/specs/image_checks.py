@@ -48,3 +48,11 @@ def unchecked_lines(answer: Any) -> list[str]:
         f"cannot check {unchecked['Tag']} of {abridged(unchecked['Services'])}: {unchecked['Reason']}"
         for unchecked in answer["Unchecked"]
     ]
+
+
+def left_out_lines(answer: Any) -> list[str]:
+    """Returns a line for each tag whose services are not checked at all, with the reason."""
+    return [
+        f"Left out {left['Tag']} of {', '.join(left['Services'])}: {left['Reason']}"
+        for left in answer.get("LeftOut", ())
+    ]

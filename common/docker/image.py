@@ -18,6 +18,7 @@ _MAX_REFERENCE_CHARS = 4096
 HUB = "docker.io"
 #: Prefixes that names of images in Docker's own registry may have: ``docker.io/library/busybox``.
 _HUB = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
+_DIGEST = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 _TAGGED = re.compile(r"[@:][^/]*$")
 _SOURCE_TAG = re.compile(r"(.+:[^:/]+)-source-[0-9a-f]{16}")
 _FROM_SWARM_TAG = re.compile(r".+:from-swarm-[0-9a-f]{12}")
@@ -29,6 +30,11 @@ def is_image_reference(text: str) -> bool:
     ``registry.example:5000/team/web:1.2@sha256:...`` do.
     """
     return len(text) <= _MAX_REFERENCE_CHARS and _REFERENCE.fullmatch(text) is not None
+
+
+def is_digest(text: str) -> bool:
+    """Returns whether ``text`` is the digest of a manifest, such as ``sha256:...``."""
+    return _DIGEST.fullmatch(text) is not None
 
 
 def with_tag(image: str) -> str:

@@ -1,8 +1,9 @@
 """What registries have said about the tags of services, and the lists of newer images that follow from that."""
 
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 #: How long a node waits for a registry's answer about a tag. An engine would give up by itself after 15 s, with an
 #: error that only its words tell from a refusal.
@@ -17,6 +18,8 @@ class TagLookup(Object, frozen=True):
     is_rate_limited: bool = False
     #: Whether the registry or the engine has not answered in time.
     is_unanswered: bool = False
+    #: Whether the registry has refused the credentials.
+    is_refused: bool = False
 
 
 class TagRecord(Object, frozen=True):
@@ -38,10 +41,13 @@ class TagRecord(Object, frozen=True):
     is_unanswered: bool = False
     #: How many requests to the registry in a row, up to the last for this tag, have met its rate limit.
     rate_limits: int = 0
+    #: How many checks of this tag in a row have failed, and whether the last was refused for its credentials.
+    failed_checks: Annotated[int, Since(10)] = 0
+    is_refused: Annotated[bool, Since(10)] = False
 
 
 class NewerImage(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """A service whose tag has another digest in its registry than in the service's spec."""
+    """A service whose tag has another digest in its registry than the image that the service runs."""
 
     #: The service's project or stack, if it has one.
     project: str
@@ -66,6 +72,8 @@ class OutdatedImages(Object, frozen=True, kw_only=True, omit_defaults=False):
 
     images: tuple[NewerImage, ...] = ()
     unchecked: tuple[UncheckedTag, ...] = ()
+    #: The tags of the services that are not checked at all.
+    left_out: tuple[UncheckedTag, ...] = ()
     #: Set if a check has tags left. The client goes on with the check by sending this value back.
     resume: str = ""
 
@@ -81,3 +89,17 @@ class ImageNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
     #: The outcome of the rehearsal of these images, in sentences. Empty if there was none.
     verdict: str
     command: str
+
+
+class FailingCheck(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """The notice about a tag whose checks for a newer image keep failing."""
+
+    #: The ID of the tag's record.
+    id: str
+    title: str
+    services: tuple[str, ...]
+    #: The error of the last check, and when that was.
+    reason: str
+    checked_at: datetime
+    remedy: str
+    commands: tuple[str, ...]

@@ -412,6 +412,8 @@ class RegistryAuth(Object, frozen=True):
     log."""
 
     value: str = ""
+    #: The swarm's login, which a node tries if the registry refuses ``value``. It is set only in orders to nodes.
+    fallback: Annotated[str, Since(10)] = ""
 
     def __repr__(self) -> str:
         return "RegistryAuth(...)"

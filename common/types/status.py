@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import Literal
 
 from pyswarm.common.types.base import Object
-from pyswarm.common.types.image_checks import ImageNotice
+from pyswarm.common.types.image_checks import FailingCheck, ImageNotice
 from pyswarm.common.types.operation import OperationProgress
 
 
@@ -247,6 +247,7 @@ class SwarmStatus(Object, frozen=True):
     #: The subjects of the problems that are about one service or volume, by the problem's ID.
     subjects: dict[str, ProblemSubject] = {}
     newer_images: tuple[ImageNotice, ...] = ()
+    failing_checks: tuple[FailingCheck, ...] = ()
     canaries: tuple[CanaryNotice, ...] = ()
     clear_traffic: ClearTraffic | None = None
     ignored_limits: IgnoredLimits | None = None

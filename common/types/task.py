@@ -55,6 +55,10 @@ MADE_BY_REBALANCE: Final = "rebalance"
 SHORT_ID_CHARS = 12
 
 
+#: How many digests of its image a task's status has at most.
+MAX_IMAGE_DIGESTS = 8
+
+
 class ContainerStatus(Object, frozen=True):
     """The ID, process ID and exit code of a task's container, once there is a container."""
 
@@ -119,6 +123,8 @@ class TaskStatus(Object, frozen=True):
     has_listened: bool = False
     #: What the message and the error say.
     causes: tuple[TaskCause, ...] = msgspec.field(default=(), name="NotedCauses")
+    #: The digests that its container's image has in its registry. Reported only if the spec names no digest.
+    image_digests: Annotated[tuple[str, ...], Since(10)] = ()
 
     def with_message(self, message: str, *causes: TaskCause) -> "TaskStatus":
         """Returns the status with another message, and with that message's causes."""

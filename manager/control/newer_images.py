@@ -13,7 +13,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.tasks.image_checks.loop import check_tag
 from pyswarm.manager.tasks.image_checks.schedule import next_for_user, unchecked_tags
-from pyswarm.manager.tasks.image_checks.tags import newer_images, tag_uses
+from pyswarm.manager.tasks.image_checks.tags import left_out_tags, newer_images, tag_uses
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -62,4 +62,8 @@ class NewerImageControl(ControlHandlers):
     def _outdated(self, project: str, began_at: datetime) -> OutdatedImages:
         view, services = self._store.view, self._services(project)
         unchecked = unchecked_tags(view, tag_uses(view, services), began_at)
-        return OutdatedImages(images=tuple(newer_images(view, services)), unchecked=tuple(unchecked))
+        return OutdatedImages(
+            images=tuple(newer_images(view, services)),
+            unchecked=tuple(unchecked),
+            left_out=tuple(left_out_tags(view, services)),
+        )

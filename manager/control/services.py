@@ -176,9 +176,7 @@ class ServiceControl(ControlHandlers):
             auth = kept_auth(view, present, spec, auth_from)
         else:
             auth = callers_auth(view, given or "")
-        await PlatformSurvey(self._store, self._clock, self._queries).prepare(
-            use_of(view, spec, auth.value), present
-        )
+        await PlatformSurvey(self._store, self._clock, self._queries).prepare(use_of(view, spec, auth), present)
 
     async def _empty_starts(self, spec: ServiceSpec, present: Service | None) -> list[str]:
         """Returns warnings about the data of removed volumes without which the service is about to start."""

@@ -211,7 +211,11 @@ def test_30_services_with_10_tags_cost_10_pulls_and_a_rate_limit_ends_the_check(
     assert requests_since(start) == dict.fromkeys(parts, 10)
     start = len(site.requests())
     rows = site.run("pyswarm image outdated --format json").splitlines()
-    assert [json.loads(row)["Service"] for row in rows] == ["many_s0", "many_s10", "many_s20"]
+    assert [json.loads(row)["Service"] for row in rows if not row.startswith("Left out")] == [
+        "many_s0",
+        "many_s10",
+        "many_s20",
+    ]
     assert requests_since(start) == dict.fromkeys(parts, 10)
     layer = json.loads(site.run(f"curl -fs -u {USER}:{PASSWORD} -H 'Accept: {_MANIFEST}' {_MANY}/0"))["layers"][0]
     assert not any(line.endswith(layer["digest"]) for line in site.requests()[start:])

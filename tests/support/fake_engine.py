@@ -355,6 +355,9 @@ class FakeEngine:
         await self._asked("image-ports", name)
         return self.exposed
 
+    async def image_digests(self, image_id: str) -> Sequence[str]:
+        return ()
+
     async def disk_usage(self, name: str) -> int:
         await self._asked("disk-usage", name)
         return self.layer_bytes

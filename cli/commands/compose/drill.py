@@ -21,7 +21,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, Reporte
 from pyswarm.cli.shared.messages import advise, conclude, warn_last
 from pyswarm.cli.shared.output import emit, emit_lines, note, table
 from pyswarm.cli.shared.units import ago
-from pyswarm.cli.specs.image_checks import check_images, unchecked_lines
+from pyswarm.cli.specs.image_checks import check_images, left_out_lines, unchecked_lines
 from pyswarm.cli.tasks.progress.operation import show_until_ended, wait_ended
 from pyswarm.common.docker.labels import DRILL_SKIP_LABEL, IMAGE_CHECK_LABEL
 from pyswarm.common.text import abridged, escaped
@@ -49,7 +49,9 @@ def drill(client: Client, includes_large: bool, dry_run: bool, pull: bool) -> No
     project = project_name()
     outlast_elections(client)
     if pull and not _has_newer_images(client, project):
-        conclude(f"No tag of {project_noun()} {project} has a newer image, so there is nothing to rehearse.")
+        conclude(
+            f"No checked tag of {project_noun()} {project} has a newer image, so there is nothing to rehearse."
+        )
         return
     query = {"all": str(int(includes_large)), "plan": str(int(dry_run)), "pull": str(int(pull))}
     plan = client.post(project_path(project, "drill"), None, **query)
@@ -89,6 +91,8 @@ def _has_newer_images(client: Client, project: str) -> bool:
             f"{abridged(lines, _MAX_LISTED)}. Nothing was rehearsed: try again, or keep the image of a "
             f"service with the label {IMAGE_CHECK_LABEL}=false"
         )
+    for line in left_out_lines(answer):
+        note(line)
     return bool(answer["Images"])
 
 

@@ -69,7 +69,7 @@ class HostSearch(ControlHandlers):
         for specs in query.groups:
             built = await self._copies.with_builds(specs, context.entry_node_id)
             groups.append(_group([_on_existing_networks(spec, visible) for spec in built]))
-        auth = callers_auth(view, "").value
+        auth = callers_auth(view, "")
         uses = (use_of(view, service.spec, auth) for group in groups for service in group.services.values())
         with_foreign_images = await PlatformSurvey(self._store, self._clock, self._queries).preview(uses)
         hosts = []

@@ -10,6 +10,7 @@ from pyswarm.common.services.starting_peers import lets_peers_in
 from pyswarm.common.services.task_texts import after_label, health_outputs, without_task_prefix
 from pyswarm.common.types import ENGINE_NETWORKS, Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.manager.access.registries import ANONYMOUS
 from pyswarm.manager.monitoring.status.wording import sentence
 
 _MIB = 1 << 20
@@ -41,10 +42,14 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     if TaskCause.NO_IMAGE in status.causes:
         image = task.spec.container_spec.image
         names_image = after_label(error).startswith(image)
+        advice = "For a private registry, run 'pyswarm login'."
+        if service.pull_auth.given_by or service.pull_auth.value == ANONYMOUS.value:
+            # Whether the swarm's login counts depends on the rights of a user, but own credentials always work.
+            advice = "For a private registry, run 'docker login', and add --with-registry-auth to the update."
         return Explanation(
             "cannot get its image",
             f"Node {host} cannot pull the image {image}.",
-            "Correct the image's name or tag, or push the image. For a private registry, run 'pyswarm login'.",
+            f"Correct the image's name or tag, or push the image. {advice}",
             (command_line("pyswarm service update --image IMAGE", name),),
             after_label(error).removeprefix(image).removeprefix(": ") if names_image else error,
         )

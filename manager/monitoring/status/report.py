@@ -40,7 +40,7 @@ from pyswarm.common.types import (
     VolumeInfo,
 )
 from pyswarm.common.types.host_loss import HostLossPlan
-from pyswarm.common.types.image_checks import ImageNotice
+from pyswarm.common.types.image_checks import FailingCheck, ImageNotice
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
     CanaryNotice,
@@ -66,6 +66,7 @@ from pyswarm.manager.monitoring.status.damage import damage_problems, history_pr
 from pyswarm.manager.monitoring.status.domains import certificate_problems, request_problems
 from pyswarm.manager.monitoring.status.drills import drill_problems
 from pyswarm.manager.monitoring.status.elections import repeated_elections
+from pyswarm.manager.monitoring.status.failing_checks import failing_checks
 from pyswarm.manager.monitoring.status.hanging_steps import hanging_removals, hanging_steps
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.ignored_limits import ignored_limits
@@ -230,6 +231,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         ignored_limits=hints.ignored_limits,
         host_loss=hints.host_loss,
         newer_images=hints.newer_images,
+        failing_checks=hints.failing_checks,
         canaries=hints.canaries,
     )
 
@@ -305,6 +307,7 @@ class _Hints:
     ignored_limits: IgnoredLimits | None = None
     host_loss: str = ""
     newer_images: tuple[ImageNotice, ...] = ()
+    failing_checks: tuple[FailingCheck, ...] = ()
     canaries: tuple[CanaryNotice, ...] = ()
 
 
@@ -322,6 +325,7 @@ def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks
         hints.host_loss = swarm_summary(view, facts.loss_plans)
     with checks.running(Check.NEWER_IMAGES):
         hints.newer_images = image_notices(view)
+        hints.failing_checks = failing_checks(view)
     with checks.running(Check.CANARIES):
         hints.canaries = canary_notices(view)
     return hints

@@ -127,7 +127,7 @@ class AssignmentSet:
             self.files_of[stored.id] = needed
         else:
             self.files_of.pop(stored.id, None)
-        task, sent = with_login(view.cluster, shown(stored)), self.tasks.get(stored.id)
+        task, sent = with_login(view, shown(stored)), self.tasks.get(stored.id)
         return task if sent is None or relevant(sent) != relevant(task) or _has_newer_login(sent, task) else None
 
     def _file_changes(self, view: View) -> tuple[list[AssignmentChange], list[AssignmentChange]]:

@@ -10,6 +10,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
@@ -63,6 +64,7 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     port, traits = reported.image_port or known.image_port, reported.traits or known.traits
     reported = replace(reported, image_port=port, traits=traits, image_volumes={}, declared_paths=None)
     reported = replace(reported, has_listened=reported.has_listened or known.has_listened)
+    reported = replace(reported, image_digests=reported.image_digests or known.image_digests)
     status = replace(reported, running_since=since, ended_at=ended)
     repeated = replace(status, timestamp=known.timestamp, running_since=known.running_since)
     return None if repeated == known else status
@@ -152,6 +154,8 @@ class StatusWriter:
                         replace_outdated(tx, outdated)
                     task = tx.view.tasks.find(task_id)
                 reported = heard.status
+                if reported.image_digests and not tx.can_store(previous_release.NEW_FORMAT):
+                    reported = replace(reported, image_digests=())
                 if reported.declared_paths is not None:
                     record_declared(tx, task, reported.declared_paths)
                 status = next_status(task, reported, tx.now) or task.status

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import previous_release
+from pyswarm.common.docker.image import is_digest
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import is_hostname, one_line
 from pyswarm.common.types import (
@@ -35,6 +36,7 @@ from pyswarm.common.types.node import (
     PluginDescription,
     VolumeSpace,
 )
+from pyswarm.common.types.task import MAX_IMAGE_DIGESTS
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES, VOLUME_NAME
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest
 from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
@@ -283,6 +285,7 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
         message=one_line(given.message, MAX_TEXT_CHARS),
         err=one_line(given.err, MAX_TEXT_CHARS),
         causes=tuple(dict.fromkeys(given.causes)),
+        image_digests=tuple(filter(is_digest, given.image_digests[:MAX_IMAGE_DIGESTS])),
     )
 
 

@@ -1,8 +1,8 @@
 """Decides which tags are checked, keeps what their registries say, and finds the services with newer images. Pure.
 
-1. A service is checked if its image has a tag and a digest. So images that are built here or are in no registry
-   are left out. So are a digest that the service's file names, the jobs of ``compose run``, and a service whose
-   label says so.
+1. A service is checked if its image has a tag, and a digest is known from its spec or from its tasks. So images
+   that are built here or are in no registry are left out. So are a digest that the service's file names, the jobs
+   of ``compose run``, and a service whose label says so.
 2. Services share a check if they have the same tag and the same credentials. An answer never reaches a service
    with other credentials, which may not be allowed to see the repository.
 3. A service has a newer image only if the tag is known to have left the service's digest. A service that was
@@ -10,14 +10,14 @@
 """
 
 import hashlib
-import re
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.image import HUB, registry_of, with_tag
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.docker.image import HUB, is_digest, registry_of, with_tag
 from pyswarm.common.docker.labels import (
     DRILL_PULL_LABEL,
     IMAGE_CHECK_LABEL,
@@ -27,12 +27,13 @@ from pyswarm.common.docker.labels import (
 )
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.text import one_line
-from pyswarm.common.types import RegistryAuth, Service, ServiceSpec
-from pyswarm.common.types.image_checks import NewerImage, TagLookup, TagRecord
-from pyswarm.manager.access.registries import ANONYMOUS, login_for
+from pyswarm.common.types import RegistryAuth, Service
+from pyswarm.common.types.image_checks import NewerImage, TagLookup, TagRecord, UncheckedTag
+from pyswarm.manager.access.registries import ANONYMOUS, credentials_for
 from pyswarm.manager.consensus.state import Transaction, View
 
-_DIGEST = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+#: Stands for the swarm's login in the ID of a record.
+_SWARM = "\0swarm"
 _MAX_ERROR_CHARS = 300
 #: How many earlier digests a record keeps beside those that services have, so that it recognizes a rollback.
 _MAX_UNUSED_DIGESTS = 10
@@ -47,6 +48,8 @@ class TagUse(NamedTuple):
     tag: str
     auth: RegistryAuth
     services: list[Service]
+    #: The digests of the images that these services have.
+    digests: set[str]
 
 
 def quota_of(tag: str) -> str:
@@ -59,30 +62,70 @@ def tag_uses(view: View, services: Iterable[Service]) -> list[TagUse]:
     """Returns the checks that these services need, by rules 1 and 2."""
     uses: dict[str, TagUse] = {}
     for service in services:
-        if not (tag := _checked_tag(service.spec)):
+        if _why_left_out(view, service):
             continue
-        if service.pull_auth.value == ANONYMOUS.value:
-            auth, owner = RegistryAuth(), ""
-        elif service.pull_auth.value:
-            auth, owner = RegistryAuth(value=service.pull_auth.value), service.pull_auth.value
+        tag, given = _tag_of(service), service.pull_auth
+        auth = RegistryAuth() if given.value == ANONYMOUS.value else credentials_for(view, tag, given)
+        # The swarm's password is no part of the ID, so that the record outlasts a new password.
+        if given.value and auth.value:
+            owner = auth.value + (_SWARM if auth.fallback else "")
         else:
-            # The record outlasts a new password of the swarm.
-            auth = login_for(view.cluster, tag)
-            owner = "\0swarm" if auth.value else ""
+            owner = _SWARM if auth.value else ""
         record_id = hashlib.sha256(f"{tag} {owner}".encode()).hexdigest()[:32]
-        uses.setdefault(record_id, TagUse(record_id, tag, auth, [])).services.append(service)
+        use = uses.setdefault(record_id, TagUse(record_id, tag, auth, [], set()))
+        use.services.append(service)
+        use.digests.update(*_images_of(view, service))
     return sorted(uses.values(), key=lambda use: (use.tag, use.id))
 
 
-def _checked_tag(spec: ServiceSpec) -> str:
-    """Returns the tag of a service's image, or an empty text if the service is not checked."""
+def left_out_tags(view: View, services: Iterable[Service]) -> list[UncheckedTag]:
+    """Returns the tags of those services that are not checked by rule 1, each with the reason."""
+    names: dict[tuple[str, str], list[str]] = {}
+    for service in services:
+        if reason := _why_left_out(view, service):
+            names.setdefault((_tag_of(service), reason), []).append(service.spec.name)
+    return [
+        UncheckedTag(tag=tag, services=tuple(sorted(group)), reason=reason)
+        for (tag, reason), group in sorted(names.items())
+    ]
+
+
+def _why_left_out(view: View, service: Service) -> str:
+    """Returns why a service is not checked, as a clause, or an empty text if it is checked."""
+    spec = service.spec
     name, _, digest = spec.image.partition("@")
-    has_tag = ":" in name.rpartition("/")[2]
-    if not digest or not has_tag or spec.labels.get(IMAGE_LABEL, "").endswith(f"@{digest}"):
-        return ""
-    if ONE_OFF_LABEL in spec.labels or labels_of(spec).get(IMAGE_CHECK_LABEL) == "false":
-        return ""
-    return with_tag(name)
+    if ONE_OFF_LABEL in spec.labels:
+        return "it is a job of 'compose run'"
+    if labels_of(spec).get(IMAGE_CHECK_LABEL) == "false":
+        return f"it has the label {IMAGE_CHECK_LABEL}=false"
+    if digest and ":" not in name.rpartition("/")[2]:
+        return "its image has a digest and no tag"
+    if digest and spec.labels.get(IMAGE_LABEL, "").endswith(f"@{digest}"):
+        return "its file names a digest"
+    if not digest and spec.pyswarm.build_architecture:
+        return "its project builds the image"
+    if not _images_of(view, service):
+        return "it has no digest, and no task is known to run an image from a registry"
+    return ""
+
+
+def _tag_of(service: Service) -> str:
+    return with_tag(service.spec.image.partition("@")[0])
+
+
+def _images_of(view: View, service: Service) -> list[tuple[str, ...]]:
+    """Returns the images of a service, each as the digests that it has in its registry. Without a digest in the
+    spec, these are the images of the running tasks or, if none runs, the image of the last task that has run.
+    """
+    spec = service.spec
+    if digest := spec.image.partition("@")[2]:
+        return [(digest,)]
+    tasks = [task for task in view.tasks.by_service(service.id) if task.spec.container_spec.image == spec.image]
+    latest = [task for task in tasks if task.is_wanted and task.status.has_process]
+    if not latest:
+        started = (task for task in tasks if task.status.running_since or task.status.image_digests)
+        latest = sorted(started, key=lambda task: task.created_at)[-1:]
+    return sorted({task.status.image_digests for task in latest} - {()})
 
 
 def rehearsing_projects(view: View) -> set[str]:
@@ -90,11 +133,6 @@ def rehearsing_projects(view: View) -> set[str]:
     specs = (service.spec for service in view.services.values())
     labelled = (spec for spec in specs if labels_of(spec).get(DRILL_PULL_LABEL) == "true")
     return {spec.labels[STACK_LABEL] for spec in labelled if STACK_LABEL in spec.labels}
-
-
-def digest_of(service: Service) -> str:
-    """Returns the digest in the service's image."""
-    return service.spec.image.partition("@")[2]
 
 
 def last_asked(view: View) -> dict[str, TagRecord]:
@@ -106,7 +144,7 @@ def last_asked(view: View) -> dict[str, TagRecord]:
 def record_lookup(tx: Transaction, use: TagUse, lookup: TagLookup) -> None:
     """Stores a registry's answer. ``use`` must have the services as they were before the registry was asked."""
     stored, last = tx.view.tag_records.get(use.id), last_asked(tx.view).get(quota_of(use.tag))
-    is_answered = _DIGEST.fullmatch(lookup.digest) is not None
+    is_answered = is_digest(lookup.digest)
     record = replace(
         stored or TagRecord(id=use.id, tag=use.tag),
         checked_at=tx.now,
@@ -114,8 +152,11 @@ def record_lookup(tx: Transaction, use: TagUse, lookup: TagLookup) -> None:
         is_unanswered=lookup.is_unanswered,
         rate_limits=(last.rate_limits if last is not None else 0) + 1 if lookup.is_rate_limited else 0,
     )
+    if tx.can_store(previous_release.NEW_FORMAT):
+        failed_checks = 0 if is_answered else record.failed_checks + 1
+        record = replace(record, failed_checks=failed_checks, is_refused=lookup.is_refused)
     if is_answered:
-        in_use = sorted({digest_of(service) for service in use.services} - {lookup.digest})
+        in_use = sorted(use.digests - {lookup.digest})
         unused = [old for old in (*record.superseded, record.digest) if old not in ("", lookup.digest, *in_use)]
         record = replace(
             record,
@@ -143,14 +184,18 @@ def newer_images(view: View, services: Iterable[Service]) -> list[NewerImage]:
 
 def _newer_images(view: View, services: Iterable[Service]) -> Iterator[NewerImage]:
     for use in tag_uses(view, services):
-        record = view.tag_records.get(use.id)
+        if (record := view.tag_records.get(use.id)) is None:
+            continue
         for service in use.services:
-            if record is not None and digest_of(service) in record.superseded:
+            others = (
+                digest for image in _images_of(view, service) if record.digest not in image for digest in image
+            )
+            if outdated := [digest for digest in others if digest in record.superseded]:
                 yield NewerImage(
                     project=service.spec.labels.get(STACK_LABEL, ""),
                     service=service.spec.name,
                     tag=use.tag,
-                    digest=digest_of(service),
+                    digest=outdated[0],
                     newer_digest=record.digest,
                     since=record.found_at,
                 )

@@ -20,9 +20,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.docker.architecture import can_run
-from pyswarm.common.types import Node, RegistryAuth, ServiceSpec, TaskState
+from pyswarm.common.types import GivenAuth, Node, RegistryAuth, ServiceSpec, TaskState
 from pyswarm.common.types.image import ImageInventory
-from pyswarm.manager.access.registries import login_for
+from pyswarm.manager.access.registries import credentials_for
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.history import recorded_specs
 from pyswarm.manager.tasks.images.builds import architecture_of, is_mixed
@@ -52,9 +52,9 @@ class PlatformFinding(NamedTuple):
     unsure: Set[str] = frozenset()
 
 
-def use_of(view: View, spec: ServiceSpec, auth: str = "", spec_version: int = 0) -> ImageUse:
-    """Returns the image of a spec. Without ``auth``, the service's own credentials, it gets the swarm's."""
-    credentials = RegistryAuth(value=auth) if auth else login_for(view.cluster, spec.image)
+def use_of(view: View, spec: ServiceSpec, auth: GivenAuth, spec_version: int = 0) -> ImageUse:
+    """Returns the image of a spec. ``auth`` is the service's own credentials, which may be empty."""
+    credentials = credentials_for(view, spec.image, auth)
     mark = PlatformNeeds.of_service(spec).image_mark
     return ImageUse(spec.image, spec.pyswarm.image_key, mark, credentials, spec_version)
 
@@ -62,11 +62,11 @@ def use_of(view: View, spec: ServiceSpec, auth: str = "", spec_version: int = 0)
 def all_uses(view: View) -> Iterator[ImageUse]:
     """Yields the images of all services, and of the specs to which they can be rolled back."""
     for service in view.services.values():
-        yield use_of(view, service.spec, service.pull_auth.value, service.spec_version)
+        yield use_of(view, service.spec, service.pull_auth, service.spec_version)
         if service.previous_spec is not None:
-            yield use_of(view, service.previous_spec, service.previous_pull_auth.value, service.spec_version)
+            yield use_of(view, service.previous_spec, service.previous_pull_auth, service.spec_version)
     for spec in recorded_specs(view):
-        yield use_of(view, spec)
+        yield use_of(view, spec, GivenAuth())
 
 
 def as_newcomer(view: View, node: Node, now: datetime) -> Node:

@@ -17,7 +17,6 @@ from pyswarm.common.types import (
     ImageArrival,
     Node,
     NodeState,
-    RegistryAuth,
     Service,
     Task,
     TaskState,
@@ -28,7 +27,7 @@ from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.image import COMING, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
-from pyswarm.manager.access.registries import login_for
+from pyswarm.manager.access.registries import credentials_for, login_for
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.consensus.state.containment import Contain, no_containment
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -289,10 +288,7 @@ def _demands(view: View, contain: Contain = no_containment) -> Iterator[Demand]:
             if is_local(spec):
                 image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)
             elif service.id in standbys or needs_reserve(spec):
-                own = RegistryAuth(value=service.pull_auth.value)
-                image = WantedImage(
-                    name=spec.image, auth=own if own.value else login_for(view.cluster, spec.image)
-                )
+                image = WantedImage(name=spec.image, auth=credentials_for(view, spec.image, service.pull_auth))
             else:
                 continue
             task_nodes = {task.node_id for task in view.tasks.by_service(service.id) if task.is_wanted}

@@ -130,7 +130,7 @@ def _order(view: View, op: Operation, drill: PlannedDrill) -> DrillOrder:
     files = _files(view, drill)
     return DrillOrder(
         data=tuple(parts.values()),
-        services=tuple(replace(copy, task=with_login(view.cluster, copy.task)) for copy in drill.services),
+        services=tuple(replace(copy, task=with_login(view, copy.task)) for copy in drill.services),
         secrets=tuple(file for file in files if isinstance(file, Secret)),
         configs=tuple(file for file in files if isinstance(file, Config)),
     )

@@ -26,7 +26,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import BTRFS
-from pyswarm.manager.access.registries.logins import login_for
+from pyswarm.manager.access.registries import with_credentials
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.dataset import is_gone
@@ -268,8 +268,7 @@ def _provide_images(view: View, op: Operation, move: VolumeMove) -> Run:
     for slot in sorted(slots):
         for task in view.tasks.by_slot(*slot):
             if task.is_wanted and not task.status.state.ended:
-                login = login_for(view.cluster, task.spec.container_spec.image)
-                tasks.append(task if task.pull_auth.value else replace(task, pull_auth=login))
+                tasks.append(with_credentials(view, task))
     return Run(
         [Order.of(move.target_id, actions.PROVIDE_IMAGES, tasks)] if tasks else (),
         lambda _tx, _results: advanced(op, op.step, replace(move, needs_images=False)),

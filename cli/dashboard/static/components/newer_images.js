@@ -1,4 +1,4 @@
-// Lists the projects whose tags have newer images in their registries.
+// Lists the projects whose tags have newer images in their registries, and the tags whose checks keep failing.
 
 import { html } from "../lib/ui.js";
 import { Card } from "./page.js";
@@ -19,4 +19,16 @@ const COLUMNS = [
 export const NewerImages = ({ rows = [] }) => rows.length > 0 && html`
   <${Card} title="Newer images" flush>
     <${Table} label="newer images" rows=${rows} rowKey=${(each) => each.Project} columns=${COLUMNS} />
+  <//>`;
+
+const FAILING_COLUMNS = [
+  { title: "Services", cell: (notice) => html`<strong>${notice.Services.join(", ")}</strong>` },
+  { title: "Cause", cell: (notice) => html`<span class="long">${notice.Reason}</span>` },
+  { title: "Remedy", cell: (notice) => html`<span class="long">${notice.Remedy}</span>` },
+  { title: "Next step", cell: (notice) => html`<${Command} text=${notice.Commands[0]} />` },
+];
+
+export const FailingChecks = ({ rows = [] }) => rows.length > 0 && html`
+  <${Card} title="Image checks that keep failing" flush>
+    <${Table} label="failing image checks" rows=${rows} rowKey=${(notice) => notice.ID} columns=${FAILING_COLUMNS} />
   <//>`;

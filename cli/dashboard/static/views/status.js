@@ -2,7 +2,7 @@
 
 import { Icon } from "../components/icon.js";
 import { Canaries } from "../components/canaries.js";
-import { NewerImages } from "../components/newer_images.js";
+import { FailingChecks, NewerImages } from "../components/newer_images.js";
 import { NotifyTargets } from "../components/notify_targets.js";
 import { RunningOperations } from "../components/operations.js";
 import { Overview } from "../components/overview.js";
@@ -51,7 +51,7 @@ export function Status() {
   if (!data && error) return html`<${Page} title="Status" />`;
   return html`
     <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
-      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, Canaries: canaries, HostLoss }) => html`
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, FailingChecks: failingChecks, Canaries: canaries, HostLoss }) => html`
         <div class="tiles">
           <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
           <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
@@ -66,6 +66,7 @@ export function Status() {
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}
         <${Unprotected} rows=${unprotected} />
         <${NewerImages} rows=${newerImages} />
+        <${FailingChecks} rows=${failingChecks} />
         ${HostLoss && html`<p class="muted">${HostLoss} <a href=${href("/nodes")}>Show each node</a></p>`}
         <${NotifyTargets} />`}
       <//>

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import msgspec
@@ -536,7 +536,7 @@ async def test_an_error_in_another_form_is_a_refusal(
     ("status", "answer", "lookup"),
     [
         (200, {"Descriptor": {"digest": "sha256:1"}}, TagLookup(digest="sha256:1")),
-        (401, {"message": "unauthorized: no"}, TagLookup(error="unauthorized: no")),
+        (401, {"message": "unauthorized: no"}, TagLookup(error="unauthorized: no", is_refused=True)),
         (
             500,
             {"message": "toomanyrequests: wait"},
@@ -554,3 +554,31 @@ async def test_a_tag_is_looked_up_with_the_given_credentials(
 
     fake.handlers["distribution/web:1/json"] = distribution
     assert await engine.look_up_tag("web:1", RegistryAuth("password")) == lookup
+
+
+@pytest.mark.parametrize(
+    ("error", "tried"),
+    [
+        ("unauthorized: authentication required", ["own", "swarm"]),
+        ("denied: the token has expired", ["own", "swarm"]),
+        ("manifest unknown", ["own"]),
+        ("toomanyrequests: wait", ["own"]),
+    ],
+)
+async def test_only_refused_credentials_are_followed_by_their_fallback(
+    engine: DockerEngine, fake: FakeHttpEngine, error: str, tried: list[str]
+) -> None:
+    seen = []
+
+    async def answer(request: web.Request) -> web.Response:
+        seen.append(request.headers["X-Registry-Auth"])
+        if seen[-1] == "own":
+            return web.json_response({"message": error}, status=500)
+        return web.json_response({"Descriptor": {"digest": "sha256:1"}})
+
+    fake.handlers["distribution/web:1/json"] = fake.handlers["images/create"] = answer
+    auth = RegistryAuth("own", fallback="swarm")
+    assert bool((await engine.look_up_tag("web:1", auth)).digest) == ("swarm" in tried)
+    with nullcontext() if "swarm" in tried else pytest.raises(NoSuchImage):
+        await engine.pull_image("web:1", auth)
+    assert seen == tried * 2

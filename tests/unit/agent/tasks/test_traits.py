@@ -8,7 +8,7 @@ import pytest
 from support.encodings import is_encoded_as
 
 from pyswarm.agent.engine.container_info import info_of
-from pyswarm.agent.tasks.traits import traits_of
+from pyswarm.agent.tasks.traits import registry_digests, traits_of
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, TaskStatus
 from pyswarm.common.types.task import ContainerTraits
@@ -39,3 +39,11 @@ def test_the_encoding_has_not_changed() -> None:
     golden = GOLDEN.read_text().strip()
     assert is_encoded_as(entry.encode_object(STORED), golden)
     assert entry.decode_object(entry.kind_of(STORED), msgspec.Raw(bytes.fromhex(golden))) == STORED
+
+
+@pytest.mark.parametrize(("image_key", "digests"), [("", ("pulled", "own-id")), ("key", ("pulled",))])
+def test_only_the_digests_of_the_tasks_repository_are_reported(image_key: str, digests: tuple[str, ...]) -> None:
+    named = {"pulled": f"sha256:{'a' * 64}", "own-id": f"sha256:{'b' * 64}"}
+    task = Task(id="t", spec=TaskSpec(container_spec=ContainerSpec(image="web:1")), image_key=image_key)
+    references = [f"other@sha256:{'c' * 64}", *(f"docker.io/library/web@{digest}" for digest in named.values())]
+    assert registry_digests(task, named["own-id"], references) == tuple(named[name] for name in digests)

@@ -24,7 +24,11 @@ from pyswarm.common.types import (
     RegistryAuth,
     Service,
     ServiceSpec,
+    Task,
     TaskSpec,
+    TaskState,
+    TaskStatus,
+    User,
 )
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.drill import DrillPlan, DrillResult, ImageChange, Rehearsal
@@ -33,15 +37,17 @@ from pyswarm.common.types.image_checks import TagLookup, TagRecord
 from pyswarm.common.types.notify import ImageSummary, Notification, Notifications, NotifyTarget
 from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.status import Severity
+from pyswarm.common.types.user import Access
 from pyswarm.gateway.docker_json.specs import cluster_spec
 from pyswarm.gateway.docker_json.views import swarm_spec
-from pyswarm.manager.access.registries import ANONYMOUS
+from pyswarm.manager.access.registries import ANONYMOUS, with_login
 from pyswarm.manager.consensus.state import Stored, Transaction, entry
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.control.validate.specs import check_cluster
 from pyswarm.manager.monitoring.notify.image_summary import with_summary
+from pyswarm.manager.monitoring.status.failing_checks import failing_checks
 from pyswarm.manager.tasks.image_checks import schedule
-from pyswarm.manager.tasks.image_checks.tags import TagUse, newer_images, record_lookup, tag_uses
+from pyswarm.manager.tasks.image_checks.tags import TagUse, left_out_tags, newer_images, record_lookup, tag_uses
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -255,3 +261,65 @@ def test_a_summary_waits_for_a_silence_and_at_most_six_hours_for_other_tags() ->
     assert not swarm.summary()
     swarm.now += HOUR
     assert swarm.summary() == ["A newer image for db: db:1"]
+
+
+def task_of(name: str, image: str, *digests: str) -> Task:
+    status = TaskStatus(state=TaskState.RUNNING, image_digests=digests)
+    spec = TaskSpec(container_spec=ContainerSpec(image=image))
+    return Task(id=name, service_id="web", spec=spec, desired_state=TaskState.RUNNING, status=status)
+
+
+def test_a_service_without_a_digest_is_compared_by_the_images_of_its_tasks() -> None:
+    swarm = Swarm(service("web", "web:1"))
+    swarm.put(task_of("built", "web:1"), task_of("former", "other:1", C))
+    assert not swarm.uses()
+    assert [left.services for left in left_out_tags(swarm.view, swarm.view.services.values())] == [("web",)]
+    swarm.put(task_of("first", "web:1", A, B))
+    swarm.answer(B)
+    assert not swarm.outdated(), "an image can have several digests"
+    swarm.put(task_of("second", "web:1", C))
+    assert not swarm.outdated(), "the new task may be ahead of the last check"
+    swarm.answer(C)
+    assert swarm.outdated() == {"web": C}
+    swarm.put(task_of("first", "web:1", C))
+    assert not swarm.outdated()
+
+
+@pytest.mark.parametrize(
+    ("giver", "may_use_login"),
+    [("", True), ("root", True), ("trusted", True), ("limited", False), ("gone", False)],
+)
+def test_the_swarms_login_is_the_fallback_only_if_the_giver_of_the_credentials_may_use_it(
+    giver: str, may_use_login: bool
+) -> None:
+    web = replace(service("web", f"registry.test/web:1@{A}"), pull_auth=GivenAuth(value="own", given_by=giver))
+    swarm = Swarm(web, service("admins", web.spec.image, auth="own"))
+    users = (
+        User("root", "admin"),
+        User("trusted", "operator", allowed=("registry-login",)),
+        User("limited", "operator"),
+    )
+    login = RegistryLogin(registry="registry.test", auth=RegistryAuth("swarm"))
+    swarm.change(registries=(login,), access=Access(users=users))
+    expected = RegistryAuth("own", "swarm" if may_use_login else "")
+    assert [use.auth for use in swarm.uses() if web in use.services] == [expected]
+    assert len(swarm.uses()) == (1 if may_use_login else 2)
+    task = Task(id="t", service_id="web", spec=web.spec.task_template, pull_auth=RegistryAuth("own"))
+    assert with_login(swarm.view, task).pull_auth == expected
+    of_other_image = replace(task, spec=service("other", "registry.test/other:1").spec.task_template)
+    assert with_login(swarm.view, of_other_image) == of_other_image
+    for _ in range(2):
+        swarm.answer(TagLookup(error="denied", is_refused=True))
+    (notice,) = (notice for notice in failing_checks(swarm.view) if "web" in notice.services)
+    own_renewal = "pyswarm service update --with-registry-auth web"
+    assert notice.commands[0] == ("pyswarm login registry.test" if may_use_login else own_renewal)
+
+
+def test_checks_that_keep_failing_are_announced_once() -> None:
+    swarm = Swarm(service("web", f"web:1@{A}"))
+    summaries = []
+    for _ in range(3):
+        swarm.answer(TagLookup(error="manifest unknown"))
+        summaries.append(swarm.summary())
+        swarm.now += DAY
+    assert summaries == [[], ["The checks for a newer image keep failing for web:1 of web"], []]

@@ -7,12 +7,14 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from aiohttp import web
 from support.notified_admin import notified_admin
 from support.simulated.registry import Registry, simulated_registry
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.types import User
 from pyswarm.common.types.image_checks import TagLookup
+from pyswarm.gateway.engine import EngineProxy
 from pyswarm.manager.control import newer_images
 from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
 from pyswarm.manager.tasks.image_checks.metrics import newer_image_metrics
@@ -62,10 +64,15 @@ def test_outdated_lists_services_of_every_kind_and_asks_once_for_each_tag(
     run(world, f"service create -d --name agent --mode global {WEB}")
     run(world, f"service create -d --name ignored --label pyswarm.image.check=false {WEB}")
     run(world, "service create -d --name local --no-resolve-image built:1")
-    assert run(world, "image outdated --format json") == ""
+    assert run(world, "image outdated --format json").splitlines() == [
+        "Left out built:1 of local: it has no digest, and no task is known to run an image from a registry",
+        f"Left out {WEB} of ignored: it has the label pyswarm.image.check=false",
+        f"Left out {WEB} of blog_pinned: its file names a digest",
+    ]
     newer = registry.publish(WEB, 2)
     registry.asked.clear()
-    rows = [json.loads(line) for line in run(world, "image outdated --format json").splitlines()]
+    lines = run(world, "image outdated --format json").splitlines()
+    rows = [json.loads(line) for line in lines if not line.startswith("Left out")]
     assert [(row["Project"], row["Service"]) for row in rows] == [
         ("", "agent"),
         ("app", "app_migrate"),
@@ -118,6 +125,23 @@ def test_outdated_says_which_tags_it_could_not_check(
     run(world, "image outdated")
 
 
+def test_a_tag_whose_checks_keep_failing_gets_a_notice_until_a_check_succeeds(
+    world: World, registry: Registry
+) -> None:
+    registry.refusal = TagLookup(error="unauthorized", is_refused=True)
+    run(world, "image outdated", is_ok=False)
+    assert "keep failing" not in run(world, "status")
+    run(world, "image outdated", is_ok=False)
+    status = " ".join(run(world, "status").split())
+    assert f"keep failing for {DB} of app_db" in status
+    assert "pyswarm login registry.test" in status
+    with world.as_user(User(name="bob", role="operator", stacks=("blog",))):
+        assert DB not in run(world, "status --format json")
+    registry.refusal = None
+    run(world, "image outdated")
+    assert "keep failing" not in run(world, "status")
+
+
 def test_a_user_of_another_stack_checks_and_sees_nothing(world: World, registry: Registry) -> None:
     registry.publish(WEB, 2)
     run(world, "image outdated")
@@ -161,3 +185,11 @@ def test_the_targets_get_one_summary_also_across_an_election(tmp_path: Path, reg
         )
         world.run(admin.start())
         assert not admin.received(130)
+
+
+def test_a_registrys_error_of_several_lines_is_printed_as_one(world: World) -> None:
+    async def refuse(*_arguments: object) -> web.Response:
+        return web.json_response({"message": "errors:\ndenied: no access\nunauthorized: log in\n"}, status=403)
+
+    with mock.patch.object(EngineProxy, "forward", refuse):
+        assert "errors: denied: no access unauthorized: log in\n" in run(world, "compose pull", is_ok=False)

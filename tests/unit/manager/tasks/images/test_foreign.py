@@ -35,7 +35,7 @@ def host(name: str, machine: str) -> Node:
 
 H1, ARM, H3 = host("h1", "x86_64"), host("h2", "aarch64"), host("h3", "x86_64")
 WEB, DB = service("web"), service("db", "data")
-USE = use_of(view_of(), WEB.spec)._replace(key="k")
+USE = use_of(view_of(), WEB.spec, WEB.pull_auth)._replace(key="k")
 UNABLE = as_newcomer(view_of(H1, WEB, DB), ARM, NOW)
 
 
