@@ -23,9 +23,9 @@ class PlaceInSeries(IntEnum):
 
     #: The task has not crashed.
     NONE = 0
-    #: The task has crashed as the task before it did.
+    #: The task has crashed as one of the two tasks before it did.
     REPEAT = 1
-    #: The task has crashed with another exit code or cause than the task before it.
+    #: The task has crashed with another exit code or cause than those tasks.
     NEW_REASON = 2
     FIRST = 3
 
@@ -89,12 +89,15 @@ def place_in_series(task: Task, status: TaskStatus) -> PlaceInSeries:
     if status.state is not TaskState.FAILED and (is_job or status.state is not TaskState.COMPLETE):
         return PlaceInSeries.NONE
     # The runs of a scheduled job are no restarts, but can fail in a row all the same.
-    if not task.past_failures or not (task.restarts or is_job):
+    failures = task.past_failures if is_job else task.past_failures[: task.restarts]
+    reasons = [
+        _reason(failure.status)
+        for failure in failures
+        if (status.timestamp - failure.status.timestamp).total_seconds() < SERIES_GAP_S
+    ]
+    if not reasons:
         return PlaceInSeries.FIRST
-    before = task.past_failures[0].status
-    if (status.timestamp - before.timestamp).total_seconds() >= SERIES_GAP_S:
-        return PlaceInSeries.FIRST
-    return PlaceInSeries.REPEAT if _reason(status) == _reason(before) else PlaceInSeries.NEW_REASON
+    return PlaceInSeries.REPEAT if _reason(status) in reasons else PlaceInSeries.NEW_REASON
 
 
 def _reason(status: TaskStatus) -> tuple[object, ...]:

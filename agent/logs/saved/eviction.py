@@ -1,9 +1,9 @@
 """Decides which saved logs a host gives up when they exceed their room. Pure.
 
-1. A crash that only repeats the crash before it makes room among its own service's logs, or is not saved.
-2. Otherwise the service whose logs take the most room gives up a log.
-3. A service gives up its oldest log. It keeps the crashes with a new reason longer, and the first crashes of its
-   series longest.
+1. A crash that only repeats an earlier crash replaces its own service's repeated crashes, or is not saved.
+2. Repeated crashes go before any other log, so the room that a crash loop has taken costs no other log its place.
+3. The service whose logs take the most room gives up its oldest log. It keeps the crashes with a new reason
+   longer, and the first crashes of its series longest.
 """
 
 from collections import defaultdict
@@ -13,6 +13,7 @@ from pyswarm.common.types.saved_logs import PlaceInSeries, SavedLog
 
 #: The room that even the shortest log takes. It bounds the number of files, and the memory for their records.
 MIN_ROOM_BYTES = 40 * 1024
+_PLACES_BY_WORTH = (PlaceInSeries.REPEAT, PlaceInSeries.NONE, PlaceInSeries.NEW_REASON, PlaceInSeries.FIRST)
 
 
 def room_bytes(log: SavedLog) -> int:
@@ -31,11 +32,16 @@ def evicted(logs: Iterable[SavedLog], excess_bytes: int, new: SavedLog | None = 
         by_service[log.service_id].append(log)
     used_bytes = {service_id: sum(map(room_bytes, own)) for service_id, own in by_service.items()}
     chosen: list[SavedLog] = []
+
+    def readiness(service_id: str) -> tuple[bool, int]:
+        own = by_service[service_id]
+        return bool(own) and own[-1].place is PlaceInSeries.REPEAT, used_bytes[service_id]
+
     while excess_bytes > 0 and any(used_bytes.values()):
         if new is not None and new.place is PlaceInSeries.REPEAT and new not in chosen:
             service_id = new.service_id
         else:
-            service_id = max(used_bytes, key=used_bytes.__getitem__)
+            service_id = max(by_service, key=readiness)
         log = by_service[service_id].pop()
         chosen.append(log)
         used_bytes[service_id] -= room_bytes(log)
@@ -44,4 +50,4 @@ def evicted(logs: Iterable[SavedLog], excess_bytes: int, new: SavedLog | None = 
 
 
 def _worth(log: SavedLog) -> tuple[int, float]:
-    return max(log.place, PlaceInSeries.REPEAT), log.saved_s
+    return _PLACES_BY_WORTH.index(log.place), log.saved_s

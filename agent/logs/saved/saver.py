@@ -161,7 +161,7 @@ class LogSaver:
 
     async def _end_of(self, saved: SavedLog) -> tuple[bytes, bool]:
         """Returns the last frames of a container's log, up to ``MAX_LOG_BYTES``, and whether the log has earlier
-        frames. If the engine is too slow, the result has fewer frames.
+        frames. If the engine is too slow, or fails at an earlier line, the result has fewer frames.
         """
         frames = b""
         try:
@@ -172,6 +172,11 @@ class LogSaver:
                         return frames, is_full
         except TimeoutError:
             log.warning("the engine is too slow for the whole end of a log to be saved", container=saved.container)
+        except (EngineUnavailable, LogsUnreadable, NoSuchContainer):
+            raise
+        except EngineError as exc:
+            # A power cut can damage a line of the engine's file.
+            log.warning("cannot save the whole end of a log", container=saved.container, reason=str(exc))
         return frames, True
 
     async def _last_lines(self, saved: SavedLog, tail: int) -> tuple[bytes, int, bool]:

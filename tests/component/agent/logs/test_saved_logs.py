@@ -1,6 +1,7 @@
 """A host saves the end of a log before it removes the container, and keeps it within its limits."""
 
 import asyncio
+from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from support.fake_engine import BlockedEngine
 from support.saved_logs import saved_logs
 from support.virtual_clock import VirtualClock
 
-from pyswarm.agent.engine import EngineUnavailable, LogQuery, LogsUnreadable
+from pyswarm.agent.engine import EngineError, EngineUnavailable, LogQuery, LogsUnreadable
 from pyswarm.agent.logs.saved import LogSaver, SavedLogs, saver, store
 from pyswarm.agent.logs.saved.eviction import MIN_ROOM_BYTES
 from pyswarm.agent.logs.saved.reading import read_saved
@@ -92,6 +93,21 @@ async def test_an_engine_that_sends_no_log_does_not_keep_the_container(
     assert task.container_name not in host.engine.found
     with pytest.raises(LogsUnreadable, match="only the end"):
         await host.read(task.id)
+
+
+async def test_the_lines_after_a_damaged_line_are_saved(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    whole_logs = host.engine.logs
+
+    def logs(name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
+        if query.tail > 100:
+            raise EngineError("Error grabbing logs: invalid character")
+        return whole_logs(name, query)
+
+    monkeypatch.setattr(host.engine, "logs", logs)
+    task = await host.removed(*map(str, range(150)))
+    with pytest.raises(LogsUnreadable, match="only the end"):
+        await host.read(task.id)
+    assert list(map(int, host.given)) == list(range(50, 150))
 
 
 async def test_a_removal_waits_for_an_engine_that_fails_while_the_log_is_read(host: Host) -> None:

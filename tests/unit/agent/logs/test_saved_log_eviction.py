@@ -35,6 +35,15 @@ def test_the_largest_service_makes_room_for_a_first_crash_but_not_for_a_repeated
     assert kept(3, *[("job", NONE)] * 3, ("web", FIRST), ("web", REPEAT)) == ["job1", "job2", "web3"]
 
 
+def test_a_repeated_crash_replaces_only_repeated_crashes_of_its_own_service() -> None:
+    assert kept(4, *[("db", REPEAT)] * 3, ("web", NONE), ("web", REPEAT)) == ["db0", "db1", "db2", "web3"]
+
+
+def test_a_crash_loop_gives_its_room_back_to_the_logs_of_a_larger_service() -> None:
+    saves = [*[("db", NONE)] * 4, ("web", FIRST), *[("web", REPEAT)] * 2, *[("db", NONE)] * 2]
+    assert kept(7, *saves) == ["db0", "db1", "db2", "db3", "web4", "db7", "db8"]
+
+
 def test_a_loop_whose_reason_keeps_changing_keeps_its_first_crash() -> None:
     assert kept(4, ("db", NONE), ("web", FIRST), *[("web", NEW_REASON)] * 9) == ["db0", "web1", "web9", "web10"]
 
@@ -45,6 +54,7 @@ def ended(exit_code: int, at_s: float = 0, state: TaskState = TaskState.FAILED) 
 
 
 RESTARTED = Task(id="t", restarts=1, past_failures=(PastFailure(status=ended(1)),))
+ALTERNATING = Task(id="t", restarts=2, past_failures=(PastFailure(status=ended(2)), PastFailure(status=ended(1))))
 
 
 @pytest.mark.parametrize(
@@ -55,6 +65,8 @@ RESTARTED = Task(id="t", restarts=1, past_failures=(PastFailure(status=ended(1))
         (Task(id="t", job_iteration=1), ended(0, state=TaskState.COMPLETE), NONE),
         (RESTARTED, ended(1, 5), REPEAT),
         (RESTARTED, ended(2, 5), NEW_REASON),
+        (ALTERNATING, ended(1, 5), REPEAT),
+        (replace(ALTERNATING, restarts=1), ended(1, 5), NEW_REASON),
         (RESTARTED, ended(1, SERIES_GAP_S), FIRST),
         (RESTARTED, ended(143, 5, TaskState.SHUTDOWN), NONE),
         (replace(RESTARTED, restarts=0), ended(1, 5), FIRST),
