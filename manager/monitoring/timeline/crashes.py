@@ -4,6 +4,7 @@
   names the first of these tasks, whose log the hosts keep longest.
 - A new entry begins after a pause of ``SERIES_GAP_S``, and with the first task of a changed service.
 - An exit with 0 is a crash only if the task was to keep running, and is restarted at once.
+- The task of ``compose run`` is left out. Its user gets the exit code, and each run would be a new entry.
 """
 
 from datetime import timedelta
@@ -11,6 +12,7 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.causes import TaskCause
+from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Task, TaskState, TaskStatus
@@ -36,6 +38,8 @@ _CAUSE_WORDS = {
 def has_crashed(old: Task, new: Task) -> bool:
     """Returns whether this change of a task says that it has ended, although it was not meant to."""
     if old.status.state.ended or new.is_attachment or not ended_unasked(new):
+        return False
+    if ONE_OFF_LABEL in new.service_labels:
         return False
     if new.status.state is not TaskState.COMPLETE:
         return True

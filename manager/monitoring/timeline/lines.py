@@ -11,7 +11,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import command_line
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.text import abridged
 from pyswarm.common.types import User
 from pyswarm.common.types.task import SHORT_ID_CHARS
@@ -103,12 +103,23 @@ def _line(entry: TimelineEntry, view: View, now: datetime) -> TimelineLine:
         text=f"{entry.text} ({' '.join(remarks)})" if remarks else entry.text,
         count=entry.count,
         task_id=task_id,
-        command=command_line("pyswarm service logs", task_id[:SHORT_ID_CHARS]) if task_id else "",
+        command=_log_command(task_id, view) if task_id else "",
     )
 
 
+def _log_command(task_id: str, view: View) -> str:
+    """Returns the command that prints a task's log. A stored task with a terminal needs ``--raw``."""
+    task = view.tasks.get(task_id)
+    options = [option("--raw")] if task is not None and task.spec.container_spec.tty else []
+    return command_line("pyswarm service logs", *options, task_id[:SHORT_ID_CHARS])
+
+
 def _has_log(entry: TimelineEntry, view: View, now: datetime) -> bool:
-    """Returns whether the first task of an entry still has its container, or is recent enough for a saved log."""
+    """Returns whether the first task of an entry still has its container, or is recent enough for a saved log. A
+    node takes its logs with it when it is removed.
+    """
+    if not entry.task_id or not view.nodes.named(entry.nodes[0]):
+        return False
     kept_s = view.cluster.spec.pyswarm.saved_logs_s if view.cluster is not None else 0
     return entry.task_id in view.tasks or (now - entry.at).total_seconds() < kept_s
 

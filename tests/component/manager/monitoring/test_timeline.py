@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.causes import TaskCause
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import ONE_OFF_LABEL, STACK_LABEL
 from pyswarm.common.types import ContainerStatus, Task, TaskState, User
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Transaction
@@ -133,6 +133,22 @@ def test_a_task_that_cannot_start_is_told_with_the_end_of_its_error_and_without_
     (line,) = lines(world, "h1")
     assert line["Event"].startswith("Could not start: ... ")
     assert line["Event"].endswith("task: no such file or directory (on h1)")
+
+
+def test_the_command_for_a_log_suits_a_terminal_and_goes_with_its_node(world: World) -> None:
+    create(world, "web", "--tty")
+    (task,) = end(world, "web", 2)
+    assert lines(world, "web")[1]["Command"] == f"pyswarm service logs --raw {task.id[:12]}"
+    world.host("h1").is_up = False
+    world.wait(60)
+    ok(world, "node", "rm", "--force", "h1")
+    assert lines(world, "web")[1]["Event"] == "Crashed with exit code 2 (on h1)"
+
+
+def test_a_failed_command_of_compose_run_adds_nothing(world: World) -> None:
+    create(world, "app_web-run-1", f"--label={ONE_OFF_LABEL}=web", "--restart-condition=none")
+    end(world, "app_web-run-1", 1)
+    assert texts(world) == []
 
 
 def test_a_failed_update_is_told(world: World) -> None:
