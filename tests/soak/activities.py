@@ -82,6 +82,7 @@ class Users:
         self._hosts = cycle(shop.cluster.hosts)
         self._versions = count(2)
         self._previews = 0
+        self._told_crashes = 0
         self._seen: set[str] = set()
         certificates = Path(laptop.env["DOCKER_CERT_PATH"])
         self._tls = ssl.create_default_context(cafile=certificates / "ca.pem")
@@ -95,6 +96,8 @@ class Users:
             Activity("builds with a rolling update", 30, self._release),
             Activity("projects deployed and removed", 25, self._preview),
             Activity("crashed tasks", 15, lambda: self._new_tasks("crashing", "failed")),
+            Activity("saved logs read", 30, self._read_saved_logs),
+            Activity("crashes counted in the timeline", 30, self._count_told_crashes),
             Activity("scheduled jobs", 30, lambda: self._new_tasks("shop_report", "complete")),
             Activity("scheduled backups", 30, lambda: self._count_new(self._backups("schedule"))),
             Activity("backups made and removed", 70, self._back_up),
@@ -139,6 +142,17 @@ class Users:
 
     def _new_tasks(self, service: str, state: str) -> int:
         return self._count_new(task.id for task in self._cluster.tasks(service) if task.state == state)
+
+    def _read_saved_logs(self) -> int:
+        """Counts the crashes whose logs only ``--since`` shows."""
+        logs = ("service", "logs", "--raw")
+        with_saved = self._pyswarm(*logs, "--since=1h", "crashing").count("failed")
+        return max(with_saved - self._pyswarm(*logs, "crashing").count("failed"), 0)
+
+    def _count_told_crashes(self) -> int:
+        lines = map(str.split, self._pyswarm("timeline", "--format={{.Kind}} {{.Count}}", "crashing").splitlines())
+        before, self._told_crashes = self._told_crashes, sum(int(n) for kind, n in lines if kind == "crash")
+        return self._told_crashes - before
 
     def _backups(self, trigger: str) -> list[str]:
         listed = self._pyswarm("backup", "ls", "--format={{.ID}} {{.Trigger}}", "shop_data").splitlines()

@@ -14,6 +14,8 @@ Sample = Mapping[str, Mapping[str, float]]
 #: The settled part of a run is compared in this many periods.
 PERIODS = 3
 MIN_SAMPLES = 15
+#: For how long the swarm keeps saved logs during a run.
+SAVED_LOGS_S = 60
 
 
 class Rule(NamedTuple):
@@ -32,7 +34,9 @@ RULES = (
     Rule("log of *", bound=math.inf),  # the journal has them on a real host, and rotates them
     Rule("etcd database, MiB", bound=512),
     Rule("data/etcd, MiB", bound=512 + 4 * 64),
-    Rule("timeline, MiB", bound=4),
+    Rule("timeline, MiB", bound=4),  # each deployment adds to it, and no run has enough of them to fill it
+    Rule("timeline lines of *", bound=5),  # a crash loop or a scheduled job adds none after its first
+    Rule("age of the oldest saved log, s", bound=SAVED_LOGS_S + 30),
     Rule("stored: operations", bound=200 + 20),  # those that have ended, and those that run
     # The shop's five, its last healthy one and one under way, and that of a project which is about to be removed.
     Rule("stored: deployments", bound=5 + 2 + 1),

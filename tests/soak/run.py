@@ -125,7 +125,8 @@ def running_shop(directory: Path) -> Iterator[tuple[Cluster, Users]]:
             # At its default, the Raft log would grow for the whole run before it is first compacted.
             lab.sh("h1", "pyswarm", "swarm", "update", "--snapshot-interval=500")
             # With the default of seven days, no deleted volume and no saved log would expire during the run.
-            lab.sh("h1", "pyswarm", "swarm", "update", "--volume-trash=1m", "--saved-logs=1m")
+            kept = ("--volume-trash=1m", f"--saved-logs={growth.SAVED_LOGS_S}s")
+            lab.sh("h1", "pyswarm", "swarm", "update", *kept)
             laptop = Laptop(cluster.lab, directory / "laptop")
             stack.enter_context(tls_access(laptop, cluster, "--role=admin"))
             ca = stack.enter_context(acme_ca(cluster, directory / "ca", DOMAIN))

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import subprocess
+import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
@@ -40,9 +41,9 @@ def take(cluster: Cluster, temporary: Path, dashboard_pid: int) -> Sample:
     leader = cluster.leader()
     for host in _hosts(cluster):
         add(host.name, _processes(host, is_leader=host.name == leader))
-        add(host.name, _directories(host), _logs(host), _engine(host), _mounts(host))
+        add(host.name, _directories(host), _saved_logs(host), _logs(host), _engine(host), _mounts(host))
         add(host.name, _network(cluster, host.name), _metrics(cluster, host.name))
-    add("h1", _stored(cluster), _etcd(cluster), _usage("dashboard", [dashboard_pid]))
+    add("h1", _stored(cluster), _timeline(cluster), _etcd(cluster), _usage("dashboard", [dashboard_pid]))
     add("all hosts", iter([("temporary files", len(list(temporary.rglob("*"))))]))
     return sample
 
@@ -102,11 +103,17 @@ def _directories(host: LabHost) -> Figures:
         # The ballast grows to a fixed size in the first 16 minutes.
         if directory not in (data / "manager", data / "manager/.ballast"):
             yield from _size(f"data/{directory.relative_to(data)}", directory)
-    yield from _size("saved logs", data / "agent" / SAVED_LOGS)
     for directory in sorted(path for path in host.folder.glob("pyswarm-volumes/*") if path.is_dir()):
         yield from _size(f"volumes/{directory.name}", directory)
     yield from _size("run directory", host.run_dir)
     yield "engine's directory, MiB", _du(host.folder / "engine", "--block-size=1") / MIB
+
+
+def _saved_logs(host: LabHost) -> Figures:
+    directory, now_s = host.data_dir / "agent" / SAVED_LOGS, time.time()
+    yield from _size("saved logs", directory)
+    ages_s = (now_s - path.stat().st_mtime for path in directory.glob("*"))
+    yield "age of the oldest saved log, s", max(ages_s, default=0)
 
 
 def _size(name: str, directory: Path) -> Figures:
@@ -173,6 +180,12 @@ def _metrics(cluster: Cluster, host: str) -> Figures:
         yield f"stored: {kind}s", float(count)
     for size_bytes in re.findall(r"^pyswarm_store_timeline_bytes (\S+)", text, re.M):
         yield "timeline, MiB", float(size_bytes) / MIB
+
+
+def _timeline(cluster: Cluster) -> Figures:
+    names = cluster.lab.sh("h1", "pyswarm", "timeline", "--format={{.Name}}").stdout.splitlines()
+    yield "timeline lines of the crash loop", names.count("crashing")
+    yield "timeline lines of the scheduled job", names.count("shop_report")
 
 
 def _stored(cluster: Cluster) -> Figures:
