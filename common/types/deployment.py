@@ -100,6 +100,8 @@ class Deployment(Object, frozen=True):
     #: Whether the leader has recorded the deployment from its store, as its client has announced none. Such a
     #: client takes no lock, and makes no backup first.
     is_observed: Annotated[bool, Since(10)] = False
+    #: The services without a job's mode that had run to their end when the next deployment began.
+    ended: Annotated[tuple[str, ...], Since(10)] = ()
 
 
 class DeploymentFile(Object, frozen=True):
@@ -225,5 +227,7 @@ class RollbackPlan(Object, frozen=True):
     removed_last: tuple[str, ...] = ()
     #: The services that are to run afterwards.
     running: tuple[str, ...] = ()
+    #: The services without a job's mode that are meant to end, and so count as completed without a run.
+    ended: tuple[str, ...] = ()
     #: What the rollback does not undo, in lines for people.
     notes: tuple[str, ...] = ()

@@ -68,7 +68,7 @@ class Shop:
         orders = f"{_PSQL} --host=db -c 'table orders'"
         # A rehearsal watches a service without a health check for a minute.
         services = {name: {**service(IDLE), "healthcheck": {"test": "true", **checked}} for name in RELEASED}
-        services["web"]["healthcheck"] = {"test": orders, **checked}
+        services["web"]["healthcheck"] = {"test": f"{_PSQL} --host=db -c 'select 1'", **checked}
         services["web"]["deploy"]["labels"] = {"pyswarm.drill.check": f"{orders} | grep ann"}
         migration = f'until {_PSQL} --host=db -c "select 1"; do sleep 1; done; {_PSQL} --host=db -c "$MIGRATION"'
         services["migrate"] = service(migration, restart_policy={"condition": "on-failure"})
@@ -164,6 +164,7 @@ def test_a_broken_release_is_rolled_back_and_a_rehearsed_one_is_deployed(
         # The leader has recorded this release after the fact, so only the backup by hand has the table.
         shop.command("rollback --data --force", exit_code=1)
         shop.command("rollback")
+        assert shop.sql("select to_regclass('orders') is null") == "t", "the earlier migration does not run"
         shop.command("restore --force")
     else:
         assert before["Backup"]

@@ -6,6 +6,14 @@ HISTORY = "volume_data/test_stack_history.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
+        "rollback-runs-migration",
+        "a rollback does not run a service that is meant to end",
+        "record_ended",
+        "ended_in(tx.view, previous)",
+        "()",
+        f"{HISTORY}::test_a_rollback_does_not_run_a_service_that_was_meant_to_end",
+    ),
+    safeguard(
         "migration-without-backup",
         "a service that is meant to end does not run if the backup has failed",
         "ProjectPlan.changed_services",

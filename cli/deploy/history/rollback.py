@@ -42,6 +42,8 @@ def plan_lines(plan: RollbackPlan) -> Iterator[str]:
             remarks.append("remove and create, as a mode cannot be changed")
         if step.wanted.mode.is_job:
             remarks.append("the job does not run")
+        if step.wanted.name in plan.ended:
+            remarks.append("it is meant to end, and does not run again")
         remark = f": {'; '.join(remarks)}" if remarks else ""
         yield f"{'+' if step.present is None else '~'} service {step.wanted.name}{remark}"
         yield from map(difference_line, _differences(step))

@@ -28,6 +28,7 @@ from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks,
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.tasks.deployments import observed, records
+from pyswarm.manager.tasks.deployments.ended import record_ended
 from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, is_settling, rollback_target
 from pyswarm.manager.tasks.deployments.observer import settle, update_with_files
 from pyswarm.manager.tasks.deployments.snapshot import take_snapshot
@@ -90,8 +91,14 @@ class ProjectHistory(ControlHandlers):
             # The client has removed the renamed services already, which is part of its own deployment.
             await self._store.update(lambda tx: observed.drop(tx, request.name), reason="deployment")
         await settle(self._store, snapshot)
+
+        def build(tx: Transaction) -> None:
+            records.begin(tx, snapshot, new, backups)
+            if is_upgraded:
+                record_ended(tx, request.name)
+
         try:
-            await update_with_files(self._store, snapshot, lambda tx: records.begin(tx, snapshot, new, backups))
+            await update_with_files(self._store, snapshot, build)
         except ChangeTooLarge as exc:
             log.warning("a project is too large for its history", project=request.name, reason=str(exc))
         return pb.Empty()

@@ -29,6 +29,7 @@ from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
+from pyswarm.manager.tasks.deployments import ended
 from pyswarm.manager.tasks.deployments.history import attempts, history_of
 from pyswarm.manager.tasks.deployments.rollback import find_target, plan_rollback, releasing_specs, to_store
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
@@ -101,6 +102,8 @@ class ProjectRollback(ControlHandlers):
             await step(method, file.name, partial(self._put_file, request.name, file))
         for name in _removed_first(plan):
             warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
+        for name in (change.wanted.name for change in plan.services if change.wanted.name in plan.ended):
+            await step(calls.STOP_SERVICE.name, name, partial(self._stop, name))
         for spec in releasing_specs(self._store.view, plan):
             version = self._store.view.services.find(spec.name).version.index
             release = partial(self._services.update, spec.name, version, spec, starts=False, skips_canaries=True)
@@ -115,6 +118,8 @@ class ProjectRollback(ControlHandlers):
                 call = calls.UPDATE_SERVICE.name
                 put = partial(self._services.update, name, version, spec, starts=False, skips_canaries=True)
             warnings += (await step(call, name, put)).warnings
+        for name in (name for name in plan.ended if self._store.view.services.find(name).stopped is not None):
+            await step(calls.START_SERVICE.name, name, partial(self._start_as_completed, name))
         return pb.WarningsReply(warnings=warnings)
 
     async def _checked_plan(self, request: pb.RollbackRequest) -> RollbackPlan:
@@ -134,6 +139,14 @@ class ProjectRollback(ControlHandlers):
     async def _create_network(self, spec: NetworkSpec) -> None:
         network_id = new_id()
         await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
+
+    async def _stop(self, name: str) -> None:
+        await self._store.update(partial(ended.stop, name=name), reason="service stop")
+
+    async def _start_as_completed(self, name: str) -> None:
+        last = ended.last_tasks(self._store.view, name)
+        await self._store.update_each(last, ended.skip_run, reason="skipped run")
+        await self._store.update(partial(ended.start, name=name), reason="service start")
 
     async def _put_file(self, project: str, step: FileStep) -> None:
         """Creates a secret or config with the content that it had in an earlier deployment of the project, or

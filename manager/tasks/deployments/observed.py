@@ -25,6 +25,7 @@ from pyswarm.common.types.service import TakeoverStage
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments import records
 from pyswarm.manager.tasks.deployments.changes import changed_keys, changes_between
+from pyswarm.manager.tasks.deployments.ended import record_ended
 from pyswarm.manager.tasks.deployments.health import is_open, state_of, was_undone
 from pyswarm.manager.tasks.deployments.history import (
     attempts,
@@ -127,6 +128,7 @@ def begin(tx: Transaction, before: DeploymentSnapshot, user: str, *, was_up: boo
     if open_entry(tx.view, stack) is not None or is_announced(tx.view, stack, tx.now):
         return
     records.begin(tx, before, Deployment(id="", user=user, is_observed=True), ())
+    record_ended(tx, stack)
     for previous in history_of(tx.view, stack)[-2:-1]:
         if was_up and is_open(previous):
             tx.update(replace(previous, state=DeploymentState.HEALTHY))

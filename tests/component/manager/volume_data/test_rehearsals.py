@@ -365,6 +365,16 @@ def test_a_stack_is_backed_up_rehearsed_and_updated_without_files(shop: Shop) ->
     assert shop.image("web") == shop.image("migrate") == new
     assert "is up to date" in shop.run(f"stack diff --exit-code -c {file} app")
 
+    assert "app_migrate: it is meant to end" in shop.run("stack rollback app")
+    tasks = {task.id for task in shop.world.store.view.tasks.values() if task.service_name == "app_migrate"}
+    shop.run("stack restore --force app")
+    shop.run(f"stack deploy -d --resolve-image=changed -c {file} app")
+    shop.run("stack drill --pull app")
+    assert shop.copies()["app_migrate"].is_job
+    assert {
+        task.id for task in shop.world.store.view.tasks.values() if task.service_name == "app_migrate"
+    } <= tasks
+
 
 def test_a_scheduled_stack_rehearses_no_image_without_the_grant_of_its_secret(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "key").write_text("hidden")

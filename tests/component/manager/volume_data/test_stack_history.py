@@ -106,6 +106,11 @@ def end_tasks(world: World, name: str, state: TaskState) -> None:
     world.wait(QUIET_S)
 
 
+def live_images(world: World) -> set[str]:
+    tasks = world.store.view.tasks.values()
+    return {task.spec.container_spec.image for task in tasks if task.is_wanted and not task.status.state.ended}
+
+
 def release(number: int, condition: str = "none") -> dict[str, Any]:
     """Returns a stack whose migration and worker are not restarted after an exit with 0."""
     policy = {"deploy": {"restart_policy": {"condition": condition}}}
@@ -114,6 +119,43 @@ def release(number: int, condition: str = "none") -> dict[str, Any]:
         "migrate": {"image": f"migrate:{number}", **policy},
         "worker": {"image": f"worker:{number}", "depends_on": ["migrate"], **policy},
     }
+
+
+@pytest.mark.parametrize("options", [(), ("--data", "--force")])
+def test_a_rollback_does_not_run_a_service_that_was_meant_to_end(world: World, options: tuple[str, ...]) -> None:
+    deploy(world, **release(1))
+    end_tasks(world, "migrate", TaskState.COMPLETE)
+    for number in (2, 3):
+        deploy(world, **release(number))
+        end_tasks(world, "migrate", TaskState.FAILED if number == 2 else TaskState.COMPLETE)
+        end_tasks(world, "worker", TaskState.COMPLETE)
+        # The second rollback returns to the first.
+        said = ok(world, "stack", "rollback", *options, "app", "1" if number == 2 else "3")
+        assert "service app_migrate: it is meant to end" in said
+        assert ("what the job app_migrate has done stays" in said) == (not options)
+        world.wait(QUIET_S)
+        assert (images(world)["migrate"], live_images(world)) == ("migrate:1", {"db:1", "worker:1"})
+        assert list(history(world, "Status").values())[-1] == "healthy"
+        deploy(world, **release(1))
+        assert live_images(world) == {"db:1", "worker:1"}
+    deploy(world, **release(4))
+    assert live_images(world) == {"db:1", "migrate:4", "worker:4"}
+
+
+@pytest.mark.parametrize("mode", ["--replicas=2", "--mode=global"])
+def test_a_rollback_ends_the_migration_of_another_client(world: World, mode: str) -> None:
+    create(world, "db")
+    create(world, "migrate", "--restart-condition=on-failure", mode)
+    world.wait(QUIET_S)
+    end_tasks(world, "migrate", TaskState.COMPLETE)
+    update(world, "migrate", "--env-add=RELEASE=2")
+    world.wait(QUIET_S)
+    ok(world, "stack", "rollback", "app", "1")
+    world.wait(QUIET_S)
+    tasks = world.store.view.tasks.by_service(world.store.view.services.find("app_migrate").id)
+    assert all(task.status.state.ended for task in tasks)
+    assert "a rollback has skipped this run" in ok(world, "service", "ps", "--format=json", "app_migrate")
+    assert "Finished: app_migrate" in world.pyswarm("status").output
 
 
 @pytest.mark.parametrize("condition", ["none", "on-failure"])

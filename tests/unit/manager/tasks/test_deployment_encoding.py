@@ -41,6 +41,11 @@ def test_the_encoding_has_not_changed(obj: Stored) -> None:
     assert entry.decode_object(kind, msgspec.Raw(stored)) == obj
 
 
+def test_the_encoding_of_ended_services_has_not_changed() -> None:
+    stored = bytes.fromhex((GOLDEN / "ended_deployment_v10.hex").read_text())
+    assert entry.decode_object("deployment", msgspec.Raw(stored)) == Deployment(id="shop/1", ended=("migrate",))
+
+
 def test_the_encoding_of_a_deployment_of_files_has_not_changed() -> None:
     stored = bytes.fromhex((GOLDEN / "deployed_files_v10.hex").read_text())
     expected = Deployment(id="shop/1", note=DeploymentNote(is_from_files=True))
