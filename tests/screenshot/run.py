@@ -20,7 +20,7 @@ from support.volume_commands import pyswarm  # noqa: E402
 
 PICTURE = ROOT / "docs/dashboard.png"
 #: The picture's size. It is low, so that it fits on the README's first screen.
-VIEWPORT = {"width": 1280, "height": 448}
+VIEWPORT = {"width": 1280, "height": 428}
 _SETTLE_TIMEOUT_MS = 180_000
 #: The replicas of each service, by its stack.
 _STACKS = {"shop": {"web": 3, "api": 2, "worker": 1}, "blog": {"web": 2}, "wiki": {"web": 1, "search": 1}}
