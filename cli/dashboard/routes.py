@@ -124,12 +124,24 @@ def audit(request: PageRequest) -> Any:
     """Returns the entries of the audit trail, the oldest first. ``since`` in the query, such as ``24h``, limits
     their age.
     """
-    try:
-        query = {"since": parse_moment(since, time.time())} if (since := request.query.get("since")) else {}
-    except ValueError as exc:
-        raise UsageError(str(exc)) from None
+    query = _since(request)
     with request.swarm.client() as client:
         return _read_lines(client, "/pyswarm/audit", query)
+
+
+def timeline(request: PageRequest) -> Any:
+    """Returns the lines of the timeline, the oldest first. ``since`` is as for ``audit``."""
+    query = _since(request)
+    with request.swarm.client() as client:
+        return client.get("/pyswarm/timeline", **query)
+
+
+def _since(request: PageRequest) -> dict[str, str]:
+    """Returns the API's query for the request's ``since``, which is empty without that parameter."""
+    try:
+        return {"since": parse_moment(since, time.time())} if (since := request.query.get("since")) else {}
+    except ValueError as exc:
+        raise UsageError(str(exc)) from None
 
 
 def _read_lines(client: Client, path: str, query: dict[str, str]) -> list[Any]:
@@ -146,6 +158,7 @@ ROUTES = (
     PageRoute("GET", "/tasks", tasks),
     PageRoute("GET", "/history", events),
     PageRoute("GET", "/audit", audit),
+    PageRoute("GET", "/pyswarm/timeline", timeline),
     *(_passed_on(*call.split()) for call in PASSED_ON),
     *actions.ROUTES,
     *logs.ROUTES,

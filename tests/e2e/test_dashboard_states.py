@@ -201,12 +201,22 @@ def test_a_second_rollback_warns_of_the_failed_version(swarm: Cluster, page: Pag
     expect(page.get_by_role("dialog")).to_contain_text("That version has failed: shop_api.1: non-zero exit (3)")
 
 
-def test_a_crash_loop_stays_marked_while_its_task_runs(swarm: Cluster, page: Page) -> None:
-    create(swarm, "crashing", "sleep 4; exit 3", "--restart-delay=1s")
+def test_a_crash_loop_stays_marked_and_the_timeline_leads_to_its_first_log(swarm: Cluster, page: Page) -> None:
+    create(swarm, "crashing", "echo out of luck; sleep 4; exit 3", "--restart-delay=1s")
     visit(page, "/services")
     for counts in ("0/1", "1/1"):
         expect(row(page, "Services", "crashing")).to_contain_text(re.compile(f"error.*in a crash loop{counts}"))
+    pyswarm(swarm, "service", "scale", "-d", "crashing=0")
+    shows(page, "/audit", "replicas 1 -> 0")
     pyswarm(swarm, "service", "rm", "crashing")
+
+    page.set_viewport_size(PHONE)
+    shows(page, "/timeline?q=crashing&since=7d", "Log of the first crash")
+    expect(row(page, "Timeline", "Log of the first crash")).to_contain_text("exit code 3")
+    assert page.locator(".table-scroll").evaluate("box => box.scrollWidth <= box.clientWidth")
+    page.get_by_role("link", name="Log of the first crash").click()
+    expect(page.get_by_role("log")).to_contain_text("out of luck")
+    expect(page.get_by_label("Source of the logs")).to_contain_text("Task crashing.1@h")
 
 
 def test_a_removed_project_with_data_has_a_link(swarm: Cluster, page: Page, tmp_path: Path) -> None:

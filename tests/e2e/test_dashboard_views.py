@@ -62,6 +62,7 @@ VIEWS = {
     "/services/shop_web": "shop_web.2",
     "/services/shop_db/update": "No update is under way",
     "/logs?stack=shop": "order taken",
+    "/timeline": "pyswarm timeline --since 24h",
     "/events": "shop_web",
     "/audit": "service create",
     "/volumes": "shop_data",

@@ -3,6 +3,7 @@ import { html } from "../lib/ui.js";
 const CIRCLE = "M21 12a9 9 0 1 1-18 0 9 9 0 0 1 18 0";
 const PATHS = {
   status: "M3 12h4l3-8 4 16 3-8h4",
+  timeline: "M6 3v18M4 7h4M4 12h4M4 17h4M12 7h8M12 12h5M12 17h7",
   nodes: "M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.01M8 16.5h.01",
   stacks: "m12 3 9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5",
   services: "m12 3 8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9",

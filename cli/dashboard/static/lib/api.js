@@ -17,7 +17,7 @@ const PAUSE_FACTOR = 4;
 /**
  * The paths that need a leader. Without a quorum they are not requested, as they would wait and hold up other requests.
  */
-const NEEDS_LEADER = /^\/(audit|tasks\/|pyswarm\/(usage|operations|networks|projects))/;
+const NEEDS_LEADER = /^\/(audit|tasks\/|pyswarm\/(usage|operations|networks|projects|timeline))/;
 const ROLES = ["viewer", "operator", "admin"];
 
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));

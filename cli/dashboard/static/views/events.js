@@ -91,7 +91,7 @@ export function Events({ query }) {
 }
 
 const describeChange = ({ Action, Actor }, attributes) => ({
-  ...Object.fromEntries(["who", "from", "manager", "result", "count"].map((name) => [name, attributes[name] ?? ""])),
+  ...Object.fromEntries(["who", "from", "manager", "result", "count", "changes"].map((name) => [name, attributes[name] ?? ""])),
   action: Action,
   name: attributes.name || attributes.request || Actor.ID,
 });
@@ -106,7 +106,7 @@ export function Audit({ query }) {
     timeColumn,
     { title: "Who", sort: (row) => row.who, cell: (row) => row.who },
     { title: "Change", sort: (row) => `${row.type} ${row.action}`, cell: (row) => `${row.type} ${row.action}` },
-    { title: "Name", sort: (row) => row.name, cell: (row) => html`<span class="event-details">${row.name}</span>` },
+    { title: "Name", sort: (row) => row.name, cell: (row) => html`<span class="event-details">${row.name}</span>${row.changes && html`<p class="task-note">${row.changes}</p>`}` },
     {
       title: "Result",
       sort: (row) => row.result,
@@ -126,7 +126,7 @@ export function Audit({ query }) {
         <${Card} flush>
           <${Table} label="changes" rowKey=${(row) => row.key} columns=${columns}
             rows=${rows.filter((row) => !query.result || (row.result === "ok") === (query.result === "ok"))}
-            search=${(row) => [row.who, row.type, row.action, row.name, row.result, row.from, row.manager].join(" ")}
+            search=${(row) => [row.who, row.type, row.action, row.name, row.changes, row.result, row.from, row.manager].join(" ")}
             empty=${html`<${Empty} title="Nothing in this period">Choose a longer one. The swarm keeps its last 10,000 changes and 10,000 refusals.<//>`} />
         <//>`}
       <//>

@@ -10,10 +10,12 @@ import { RollingUpdate, ServiceDetails, Services } from "./services.js";
 import { Shell } from "./shell.js";
 import { StackDetails, Stacks } from "./stacks.js";
 import { Status } from "./status.js";
+import { Timeline } from "./timeline.js";
 import { Volumes } from "./volumes.js";
 
 export const VIEWS = [
   { path: "/", title: "Status", icon: "status", view: Status },
+  { path: "/timeline", title: "Timeline", icon: "timeline", view: Timeline },
   { path: "/nodes", title: "Nodes", icon: "nodes", view: Nodes },
   { path: "/nodes/:ref", title: "Node", view: NodeDetails },
   { path: "/stacks", title: "Stacks", icon: "stacks", view: Stacks },
