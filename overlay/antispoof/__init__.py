@@ -1,0 +1,1 @@
+"""Keeps a container from sending packets with another container's address."""

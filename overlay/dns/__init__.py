@@ -1,0 +1,1 @@
+"""Service discovery: the DNS resolver that containers ask."""

@@ -1,0 +1,1 @@
+"""Keeps each network's bridge connected to the network's containers on other hosts."""

@@ -1,0 +1,1 @@
+"""Applies the bandwidth limits of tasks."""

@@ -1,0 +1,1 @@
+"""Load balancing. It sets up the services' virtual IPs inside each container's network namespace."""
