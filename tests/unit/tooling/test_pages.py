@@ -117,7 +117,7 @@ def test_metrics_named_in_the_documentation_exist() -> None:
 
 
 def test_the_api_page_lists_every_endpoint_of_pyswarm_with_its_role() -> None:
-    text = (ROOT / "docs/reference/api.md").read_text()
+    text = (ROOT / "docs/design/endpoints.md").read_text()
     rows = re.findall(r"^\| `(\w+ /pyswarm/.+?)` \|.*\| (\w+) \|$", text, re.MULTILINE)
     routes = [route for part in ROUTES for route in part.ROUTES if route.path.startswith("/pyswarm/")]
     assert dict(rows) == {f"{route.method} {route.path}".replace(":.+", ""): route.role for route in routes}
