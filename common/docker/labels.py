@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping
 
+MAX_LABEL_VALUE_CHARS = 8_192
+
 #: On the objects of a stack, such as its services and networks, with the stack's name.
 STACK_LABEL = "com.docker.stack.namespace"
 #: On a service of a stack or project: its image as the file names it.

@@ -13,8 +13,6 @@ from pyswarm.common.types import SECOND_NS
 from pyswarm.common.values.durations import parse_duration
 from pyswarm.common.values.ip_networks import parse_network
 
-#: This bounds the work of parsing. Users meet the limit on a label's length first, at about 400 IPv4 networks.
-MAX_ALLOWED_NETWORKS: Final = 1_000
 MAX_TIMEOUT_S: Final = 24 * 3600
 
 _MAPPED_IPV4 = IPv6Network("::ffff:0:0/96")
@@ -46,8 +44,6 @@ def parse_allow(text: str, setting: str = "domain allow") -> tuple[str, ...]:
     parts = text.replace(",", " ").split()
     if not parts:
         raise _invalid_setting(setting, text, "give IP addresses or networks, with commas between them")
-    if len(parts) > MAX_ALLOWED_NETWORKS:
-        raise InvalidArgument(f"{len(parts)} networks are given, at most {MAX_ALLOWED_NETWORKS} are allowed")
     return tuple(dict.fromkeys(_network(part, setting) for part in parts))
 
 

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, get_mixed_type_key, ip_address, ip_network
 
-from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
+from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, MAX_LABEL_VALUE_CHARS, PORTS_ALLOW_LABEL
 from pyswarm.common.domains.labels import labels_of, lost_protection
-from pyswarm.common.domains.options import MAX_ALLOWED_NETWORKS, parse_allow
+from pyswarm.common.domains.options import parse_allow
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
@@ -89,9 +89,16 @@ def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> d
             continue  # a spec lacks the label, or an earlier release has stored it without reading it
         shared = _shared_networks(before, after)
         if shared and shared != merged_networks(before):
-            # No list may be longer. Leaving networks out locks clients out, but admits nobody.
-            kept[label] = ",".join(str(network) for network in shared[:MAX_ALLOWED_NETWORKS])
+            kept[label] = _as_label(shared)
     return kept
+
+
+def _as_label(networks: Sequence[IPv4Network | IPv6Network]) -> str:
+    """Returns a label's value with as many of the first networks as fit, because a service with a longer label
+    could not be updated. Leaving networks out locks clients out, but admits nobody.
+    """
+    text = ",".join(str(each.network_address if each.num_addresses == 1 else each) for each in networks)
+    return f"{text},"[: MAX_LABEL_VALUE_CHARS + 1].rpartition(",")[0]
 
 
 def merged_networks(texts: Sequence[str]) -> list[IPv4Network | IPv6Network]:

@@ -8,13 +8,13 @@ from typing import NamedTuple
 from pyswarm.common.backups.retention import DEFAULT_KEEP
 from pyswarm.common.docker import labels
 from pyswarm.common.docker.engine_socket import KEEP_LABEL
+from pyswarm.common.docker.labels import MAX_LABEL_VALUE_CHARS
 from pyswarm.common.docker.path_labels import PATH_LABEL_PREFIX
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.services.known_labels import KNOWN_LABELS
 from pyswarm.common.types import PREFER_LOCAL_LABEL
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.manager.control.validate.labels import MAX_VALUE_CHARS
 
 _HEAD = f"""\
 # Labels
@@ -33,7 +33,7 @@ services:
 
 A service's labels are its `deploy.labels`, or those of `--label`. Its containers' labels are its `labels`, or
 those of `--container-label`. Volumes take their labels in a Compose or stack file that pyswarm's client deploys,
-and nodes with `node update --label-add`. A value can have {MAX_VALUE_CHARS:,} characters.
+and nodes with `node update --label-add`. A value can have {MAX_LABEL_VALUE_CHARS:,} characters.
 
 | Label | On | Values | Default | Effect |
 |---|---|---|---|---|

@@ -6,6 +6,7 @@ The limits matter because a service's labels are copied into each of its tasks.
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from pyswarm.common.docker.labels import MAX_LABEL_VALUE_CHARS
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.known_labels import label_warnings
 from pyswarm.common.text import excerpt
@@ -14,7 +15,6 @@ from pyswarm.common.types.container import VolumeOptions
 from pyswarm.common.volumes.settings import SETTINGS
 
 MAX_KEY_CHARS: Final = 256
-MAX_VALUE_CHARS: Final = 8_192
 MAX_LABELS_BYTES: Final = 64 * 1024
 
 
@@ -31,10 +31,10 @@ def check_labels(labels: Mapping[str, str], where: str = "meta") -> None:
                 f'{where}: the name of label "{key[:32]}..." has {len(key)} characters, '
                 f"at most {MAX_KEY_CHARS} are allowed"
             )
-        if len(value) > MAX_VALUE_CHARS:
+        if len(value) > MAX_LABEL_VALUE_CHARS:
             raise InvalidArgument(
                 f'{where}: the value of label "{key}" has {len(value)} characters, '
-                f"at most {MAX_VALUE_CHARS} are allowed"
+                f"at most {MAX_LABEL_VALUE_CHARS} are allowed"
             )
         size += len(key.encode(errors="replace")) + len(value.encode(errors="replace"))
     if size > MAX_LABELS_BYTES:

@@ -56,7 +56,6 @@ def test_all_options_are_normalized() -> None:
         ({"allow": "office.example.org"}, "give an IP address"),
         ({"allow": "fe80::1%eth0"}, "give an IP address"),
         ({"allow": "::ffff:192.0.2.1"}, "without ::ffff:"),
-        ({"allow": "::1," * 1001}, "at most 1000"),
         ({"sticky": "cookie"}, "true or false"),
         *(({"timeout": text}, "from 1s to 24h") for text in ("30", "0s", "-1m", "25h", "9" * 400 + "h")),
     ],

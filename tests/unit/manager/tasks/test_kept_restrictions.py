@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
-from pyswarm.common.domains.options import MAX_ALLOWED_NETWORKS
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
 from pyswarm.common.types import Service, ServiceSpec
+from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.tasks.orchestrator import plan_rollback
 from pyswarm.manager.tasks.orchestrator.actions import SetUpdateStatus
 
@@ -26,9 +26,7 @@ from pyswarm.manager.tasks.orchestrator.actions import SetUpdateStatus
             "10.0.0.0/8 ::1 10.0.0.1", "::/0 10.0.0.0/8 10.0.0.1", "10.0.0.0/8 ::1 10.0.0.1", id="nested"
         ),
         pytest.param("10.0.0.0/24", "10.0.0.0/25,10.0.0.128/25", "10.0.0.0/24", id="split"),
-        pytest.param(
-            "10.0.0.0/8 ::/0", "::1 10.2.0.0/16 10.0.0.0/16", "10.0.0.0/16,10.2.0.0/16,::1/128", id="many"
-        ),
+        pytest.param("10.0.0.0/8 ::/0", "::1 10.2.0.0/16 10.0.0.0/16", "10.0.0.0/16,10.2.0.0/16,::1", id="many"),
         pytest.param("10.0.0.1", "10.0.0.2", "10.0.0.1", id="no client in common"),
         pytest.param("0.0.0.0/0", "::/0", "0.0.0.0/0", id="another IP version"),
         pytest.param("10.0.0.1", "", "10.0.0.1", id="removed"),
@@ -39,12 +37,14 @@ def test_the_list_after_an_automatic_rollback(label: str, previous: str, present
     assert kept.get(label, previous) == expected
 
 
-def test_the_kept_list_is_no_longer_than_the_limit() -> None:
-    hosts = [f"10.0.{number // 100}.{2 * (number % 100)}/32" for number in range(MAX_ALLOWED_NETWORKS - 1)]
-    present = ServiceSpec(labels={PORTS_ALLOW_LABEL: ",".join([*hosts, "192.168.0.0/16"])})
-    previous = ServiceSpec(labels={PORTS_ALLOW_LABEL: "10.0.0.0/8,192.168.1.1,192.168.1.3"})
+def test_a_kept_list_that_is_too_long_for_a_label_loses_its_last_networks() -> None:
+    ten, eleven = ([f"{first}.100.{100 + n // 50}.{100 + 2 * (n % 50)}" for n in range(500)] for first in (10, 11))
+    present = ServiceSpec(labels={PORTS_ALLOW_LABEL: ",".join([*ten, "11.0.0.0/8"])})
+    previous = ServiceSpec(labels={PORTS_ALLOW_LABEL: ",".join(["10.0.0.0/8", *eleven])})
     kept = kept_by_automatic_rollback(present, previous)
-    assert kept[PORTS_ALLOW_LABEL].split(",") == [*hosts, "192.168.1.1/32"]
+    for labels in (present.labels, previous.labels, kept):
+        check_labels(labels)
+    assert kept[PORTS_ALLOW_LABEL].split(",") == [*ten, *eleven[:46]]
 
 
 def test_the_status_names_what_stays_after_a_rollback_was_paused_and_resumed() -> None:
