@@ -1,4 +1,4 @@
-"""Where pyswarm answers otherwise than Docker Swarm on purpose. ``docs/reference/networks.md`` says why."""
+"""Where pyswarm answers otherwise than Docker Swarm on purpose. ``docs/design/names.md`` says why."""
 
 import re
 
