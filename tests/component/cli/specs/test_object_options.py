@@ -1,15 +1,21 @@
 """On a simulated swarm: every option that takes an object's name also takes its ID, and any letter case."""
 
 import re
+import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from typing import NamedTuple
 from unittest import mock
 
 import click
+import grpc.aio
 import msgspec
 import pytest
+from support.offline import offline
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.cli.deploy.history import notes
 from pyswarm.cli.main import root
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.manager.control import backup_stores, zones
@@ -120,6 +126,8 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     # These commands end right after the lookup of their secret, so that no server is asked.
     found = InvalidArgument("the secret was found")
     with (
+        offline() as attempts,
+        mock.patch.object(notes, "_commit", return_value=""),
         mock.patch.object(zones, "ask_provider", side_effect=found),
         mock.patch.object(backup_stores, "parse_credentials", side_effect=found),
         simulated_swarm(folder, 1, mock.Mock(), workers=1) as made,
@@ -134,6 +142,20 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         run(made, "compose up")
         run(made, "compose backup")
         yield made
+    assert not attempts, "the command of a case needs a stub for the server or program that it uses"
+
+
+def test_no_case_can_reach_a_network() -> None:
+    with offline() as attempts:
+        for attempt in (
+            socket.socket,
+            lambda: socket.getaddrinfo("127.0.0.1", None, flags=socket.AI_NUMERICHOST),
+            lambda: grpc.aio.insecure_channel("unix:/nonexistent"),
+            lambda: subprocess.run([sys.executable, "-c", ""], check=True),
+        ):
+            with pytest.raises(PermissionError):
+                attempt()
+    assert len(attempts) == 4
 
 
 def stored(world: World) -> str:
