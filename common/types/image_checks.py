@@ -94,7 +94,6 @@ class ImageNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
 class FailingCheck(Object, frozen=True, kw_only=True, omit_defaults=False):
     """The notice about a tag whose checks for a newer image keep failing."""
 
-    #: The ID of the tag's record.
     id: str
     title: str
     services: tuple[str, ...]

@@ -69,11 +69,15 @@ def with_credentials(view: View, task: Task) -> Task:
 
 
 def _given_to(view: View, task: Task) -> GivenAuth | None:
-    """Returns the record of a task's own credentials, which says who gave them. Returns None unless the task's
-    service has these credentials for the repository of the task's image, in its present or its previous spec.
+    """Returns the record of the credentials for a task that has its own, which says who gave them. For the
+    service's present image these are the service's present credentials, as a task outlasts their renewal. For
+    another image, returns None unless the service has the task's credentials for that image's repository, in its
+    present or its previous spec.
     """
     if (service := view.services.get(task.service_id)) is None:
         return None
+    if task.spec.container_spec.image == service.spec.image:
+        return service.pull_auth
     own = repository_of(task.spec.container_spec.image), task.pull_auth.value
     for spec, given in ((service.spec, service.pull_auth), (service.previous_spec, service.previous_pull_auth)):
         if spec is not None and (repository_of(spec.image), given.value) == own:

@@ -26,7 +26,8 @@ def _notice(view: View, use: TagUse, record: TagRecord) -> FailingCheck:
     names = tuple(sorted(service.spec.name for service in use.services))
     remedy, commands = _remedy(view, use, record)
     return FailingCheck(
-        id=use.id,
+        # The record's ID is a hash of the credentials, against which a reader could test guesses of the password.
+        id=f"{names[0]}/{use.tag}",
         title=f"The checks for a newer image keep failing for {use.tag} of {abridged(names)}",
         services=names,
         reason=record.error,

@@ -306,6 +306,8 @@ def test_the_swarms_login_is_the_fallback_only_if_the_giver_of_the_credentials_m
     assert len(swarm.uses()) == (1 if may_use_login else 2)
     task = Task(id="t", service_id="web", spec=web.spec.task_template, pull_auth=RegistryAuth("own"))
     assert with_login(swarm.view, task).pull_auth == expected
+    from_before_a_renewal = replace(task, pull_auth=RegistryAuth("expired"))
+    assert with_login(swarm.view, from_before_a_renewal).pull_auth == expected
     of_other_image = replace(task, spec=service("other", "registry.test/other:1").spec.task_template)
     assert with_login(swarm.view, of_other_image) == of_other_image
     for _ in range(2):
@@ -313,6 +315,16 @@ def test_the_swarms_login_is_the_fallback_only_if_the_giver_of_the_credentials_m
     (notice,) = (notice for notice in failing_checks(swarm.view) if "web" in notice.services)
     own_renewal = "pyswarm service update --with-registry-auth web"
     assert notice.commands[0] == ("pyswarm login registry.test" if may_use_login else own_renewal)
+
+
+def test_the_notice_about_failing_checks_tells_nothing_of_the_password() -> None:
+    notices = []
+    for password in ("one", "other"):
+        swarm = Swarm(service("web", f"web:1@{A}", auth=password))
+        for _ in range(2):
+            swarm.answer(TagLookup(error="manifest unknown"))
+        notices += [replace(notice, checked_at=None) for notice in failing_checks(swarm.view)]
+    assert notices[0] == notices[1]
 
 
 def test_checks_that_keep_failing_are_announced_once() -> None:
