@@ -3,7 +3,8 @@
 - A container reaches the containers of its own project, which is its service's stack.
 - A service outside of any stack is a project by itself, and so is a standalone container.
 - A shared service reaches everybody, and everybody reaches it. It is shared only if the network lists both its
-  name and its stack.
+  name and its stack. The letter case of a service's name does not count, as the entry may be older than the
+  service. That of a standalone container's name does, as in the engine.
 """
 
 from typing import NamedTuple
@@ -45,4 +46,9 @@ def standing_of(
     state: OverlayState, holder: ServiceEntry | EndpointEntry, isolation: NetworkIsolation
 ) -> Standing:
     """Returns the standing of a service or container on a network with these settings."""
-    return Standing(project_of(state, holder), party_of(state, holder) in isolation.shared)
+    own = party_of(state, holder)
+    spelling = str.casefold if holder.service_id else str
+    is_shared = any(
+        party.stack == own.stack and spelling(party.name) == spelling(own.name) for party in isolation.shared
+    )
+    return Standing(project_of(state, holder), is_shared)

@@ -29,8 +29,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "shared-by-name-alone",
         "a service is shared only in its listed stack",
         "standing_of",
-        "party_of(state, holder) in isolation.shared",
-        "party_of(state, holder).name in [party.name for party in isolation.shared]",
+        "party.stack == own.stack and ",
+        "",
         f"{_PLAN}::test_each_host_alone_passes_exactly_the_allowed_pairs",
     ),
     safeguard(

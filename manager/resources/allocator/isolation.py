@@ -49,8 +49,7 @@ def with_isolation(
     its stack, and FailedPrecondition if a node cannot filter.
     """
     present = {party.name: party for party in network.isolation.shared}
-    # An entry that is listed in another letter case than its service has can still be removed.
-    removed = {ref if ref in present else _own_name(visible, network, ref) for ref in removed}
+    removed = {name for ref in removed for name in _entries_of(visible, network, ref)}
     added = {_own_name(visible, network, ref) for ref in added}
     if shared is not None:
         shared = {_own_name(visible, network, ref) for ref in shared}
@@ -69,6 +68,15 @@ def with_isolation(
         _require_filters(view.nodes.values())
     spec = replace(network.spec, options=_options(visible, network, isolation.mode, names))
     return replace(network, spec=spec, isolation=isolation)
+
+
+def _entries_of(view: View, network: Network, ref: str) -> list[str]:
+    """Returns the listed names that mean the same as ``ref``, or else only ``ref``. An entry that is older than
+    its service may have the name in another letter case, and shares the service all the same.
+    """
+    own = _own_name(view, network, ref)
+    names = (party.name for party in network.isolation.shared)
+    return [name for name in names if _own_name(view, network, name) == own] or [ref]
 
 
 def _own_name(view: View, network: Network, ref: str) -> str:

@@ -133,6 +133,15 @@ async def test_a_stack_gains_nothing_by_taking_a_shared_name(api: UserApi) -> No
     assert network(api).isolation.shared == (Party("edge_hub", "shop"),), "that was asked for"
 
 
+@pytest.mark.parametrize("added_again", [[], ["edge_Hub"]])
+async def test_a_removal_takes_the_entries_in_every_letter_case(api: UserApi, added_again: list[str]) -> None:
+    await create(api, Options={"shared": "edge_hub,blog_db"})
+    await create_service(api, "edge_Hub", "edge")
+    await update(api, shared_add=added_again)
+    await update(api, shared_rm=["edge_Hub"])
+    assert network(api).isolation.shared == (DB,)
+
+
 async def test_doubtful_settings_get_a_warning_or_an_error(api: UserApi) -> None:
     await create(api)
     assert "has no shared service" in (await update(api, isolate="on"))[0]

@@ -16,6 +16,7 @@ from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
+from pyswarm.overlay.state.isolation import standing_of
 
 #: The address of each service's task, whose third number tells the network.
 ADDRS = {
@@ -63,6 +64,16 @@ def test_each_project_finds_its_own_service(name: str) -> None:
     names = ClusterNames(state())
     found = [resolve(names, client, name) for client in ("shop_web", "blog_web", "wiki_web", "edge_hub")]
     assert found == [{"shop_db"}, {"blog_db"}, set(), {"shop_db", "blog_db"}]
+
+
+def test_letter_case_counts_for_a_shared_container_and_not_for_a_shared_service() -> None:
+    isolation = NetworkIsolation(IsolationMode.ON, (Party("edge_HUB", "edge"), Party("Tool"), Party("BLOG_db")))
+    found = state()
+    container = EndpointEntry("c", "proxy", "10.0.0.20", "", "h1", names=("tool",))
+    holders = (found.services["edge_hub"], found.endpoints["proxy", "edge_hub"], found.services["blog_db"])
+    holders += (container, replace(container, names=("Tool",)))
+    shared = [standing_of(found, holder, isolation).is_shared for holder in holders]
+    assert shared == [True, True, False, False, True]
 
 
 @pytest.mark.parametrize("name", ["blog_db", "tasks.blog_db", "blog_db.1", "blog_db.1.blog_db"])
