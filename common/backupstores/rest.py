@@ -4,9 +4,11 @@ import asyncio
 import hmac
 import re
 import secrets
+import socket
 from base64 import b64encode
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager, suppress
+from ipaddress import IPv4Network
 from typing import Any, TypeVar, get_args
 
 import msgspec
@@ -15,6 +17,7 @@ from aiohttp import web
 from pyswarm.common.backupstores.requests import FileType, Send, StoreRequest, read_file
 from pyswarm.common.backupstores.stray_keys import StrayKeyFilter
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.http_runner import HttpLimits, LimitedServer
 
@@ -26,6 +29,8 @@ RETRY_FOR_S = 120.0
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 10.0
 #: restic has five connections, and closes an idle one after 90 s.
 _HTTP_LIMITS = HttpLimits(64, request_timeout_s=60.0, idle_timeout_s=120.0, has_streams=True)
+#: The listeners' addresses. Other programs use those at the beginning of the loopback network.
+_LOOPBACK = IPv4Network("127.128.0.0/10")
 _VERBS = {"HEAD": "size", "GET": "get", "POST": "put", "DELETE": "delete"}
 _RANGE = re.compile(r"bytes=([0-9]{1,12})-([0-9]{0,12})")
 LIST_TYPE = "application/vnd.x.restic.rest.v2"
@@ -74,12 +79,24 @@ async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIter
     runner = web.ServerRunner(LimitedServer(handler.handle, _HTTP_LIMITS, access_log=None), shutdown_timeout=0.1)
     await runner.setup()
     try:
-        await web.TCPSite(runner, "127.0.0.1", 0).start()
-        yield ServedRepository(
-            f"rest:http://{login}@127.0.0.1:{runner.addresses[0][1]}/", password, handler.failure
-        )
+        await web.SockSite(runner, _listener()).start()
+        addr, port = runner.addresses[0]
+        yield ServedRepository(f"rest:http://{login}@{addr}:{port}/", password, handler.failure)
     finally:
         await runner.cleanup()
+
+
+def _listener() -> socket.socket:
+    """Returns a socket that listens on the resolver's port, which no service can publish, at a random loopback
+    address. A service may publish any other port. In mode ``host`` its task could then not start, and in mode
+    ``ingress`` it would get restic's connections.
+    """
+    try:
+        return socket.create_server(
+            (str(_LOOPBACK[secrets.randbelow(_LOOPBACK.num_addresses)]), RESOLVER_SOCKET_PORT)
+        )
+    except OSError:  # the port is taken, or this process is not privileged
+        return socket.create_server(("127.0.0.1", 0))
 
 
 class _Handler:

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import os
+import socket
 import subprocess
 import threading
 from collections.abc import Iterator
@@ -10,10 +11,12 @@ from contextlib import AbstractAsyncContextManager
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import aiohttp
 import pytest
 from support.env import require_binary, require_root
+from support.overlay_net import run
 from support.s3_server import ACCESS_KEY, SECRET_KEY, S3Server, s3_server
 
 from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
@@ -25,6 +28,7 @@ from pyswarm.common.backupstores.requests import StoreRequest, authorize, execut
 from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
 from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
+from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security import encrypted_backup
 from pyswarm.common.types.backup_store import RepositoryAccess
@@ -66,6 +70,30 @@ async def restic(repository: ServedRepository, *arguments: str, data: bytes = b"
         return output
 
     return await repository.guard(run())
+
+
+@pytest.mark.integration_netns
+@pytest.mark.usefixtures("machine")
+async def test_served_repositories_take_no_port_that_a_service_can_publish() -> None:
+    run("ip", "link", "set", "lo", "up")
+
+    async def send(_request: StoreRequest, _body: bytes) -> bytes:
+        return b"config"
+
+    async def ports_of_two() -> set[int | None]:
+        async with (
+            serve_repository(send, "", SystemClock()) as one,
+            serve_repository(send, "", SystemClock()) as two,
+        ):
+            urls = [repository.url.removeprefix("rest:") for repository in (one, two)]
+            for url in urls:
+                async with aiohttp.request("GET", f"{url}config") as reply:
+                    assert await reply.read() == b"config"
+            return {urlsplit(url).port for url in urls}
+
+    assert await ports_of_two() == {RESOLVER_SOCKET_PORT}
+    with socket.create_server(("", RESOLVER_SOCKET_PORT)):
+        assert len(await ports_of_two()) == 2, "backups work even if another program has the port"
 
 
 @pytest.mark.parametrize("kind", [pytest.param("disk", marks=pytest.mark.long), "s3"])
