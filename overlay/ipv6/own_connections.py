@@ -7,11 +7,12 @@ table, the host counts as another machine.
 """
 
 import asyncio
-from collections.abc import Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RelayProcesses
 from pyswarm.overlay.linux.table_reconciler import TableReconciler
 from pyswarm.overlay.types.names import OWN_IPV6_TABLE
@@ -33,6 +34,13 @@ class OwnConnections:
         self._table = TableReconciler(OWN_IPV6_TABLE, _FAMILY)
         self._may_have_table = True  # an earlier daemon may have left it
         self._error = ""
+
+    async def vacate(self, ports: Iterable[RelayPort]) -> None:
+        """Frees those of these published ports that the kernel had chosen for a relay of the host's own
+        connections. The next `keep` starts that relay on another port.
+        """
+        if await self._processes.stop_own(ports):
+            await self.keep(frozenset())  # the table must not lead to the port's next owner
 
     async def keep(self, with_local_task: Set[int]) -> None:
         """Starts a relay for each relayed TCP port in ``with_local_task``, and updates the table. A failure is

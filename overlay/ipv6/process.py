@@ -145,7 +145,7 @@ class RelayProcesses:
 
     async def start_own(self, numbers: Set[int]) -> None:
         """Starts a relay for the host's own connections for each of these TCP ports that is relayed and lacks one.
-        Such a relay ends only once its port is no longer relayed. Raises OverlayError.
+        Such a relay stays while its port is relayed, even without a local task. Raises OverlayError.
         """
         relayed = {port.number for port in self._relays if port.protocol == "tcp"}
         await self._kill([relay for relay in self._own_relays() if relay.number not in relayed])
@@ -157,6 +157,15 @@ class RelayProcesses:
                 await self._run(RelayPort(f"{_OWN}{listener}", number), command, _PROGRAM)
             except OSError as exc:
                 raise OverlayError(f"the relay of port {number} cannot start: {exc.strerror or exc}") from exc
+
+    async def stop_own(self, listeners: Iterable[RelayPort]) -> bool:
+        """Ends the relays for the host's own connections that listen on one of these ports. Returns whether there
+        were any.
+        """
+        kinds = {f"{_OWN}{port.number}" for port in listeners if port.protocol == "tcp"}
+        relays = [relay for relay in self._own_relays() if relay.protocol in kinds]
+        await self._kill(relays)
+        return bool(relays)
 
     async def restrict(self, port: RelayPort, *, is_restricted: bool) -> None:
         """Lets a running relay take only the clients that the table of allowlists admits, or all clients. If the

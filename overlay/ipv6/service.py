@@ -126,6 +126,7 @@ class Ipv6Relays(OverlayPart):
             await self._processes.stop(plan.stop)
             failed: dict[str, list[RelayPort]] = {}
             if host_has_ipv6():
+                await self._own_connections.vacate(plan.start)
                 failed = await self._start_relays(plan.start)
                 if failed:
                     self._retry_later()

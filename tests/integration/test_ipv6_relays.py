@@ -143,6 +143,23 @@ async def test_the_hosts_own_connections_to_a_local_task_have_a_relay_of_their_o
             await until(lambda: not has_table() and not run("ss", "-6Htln"), "the port's relays end")
 
 
+async def test_the_relay_for_own_connections_leaves_its_port_to_a_service(run_dir: Path) -> None:
+    def redirected_to() -> list[int]:
+        return [int(port) for port in re.findall(rf"{WEB.published} : (\d+)", run("nft", "list", "ruleset"))]
+
+    with_task = Publication("tcp", WEB.published, (MeshBackend("10.50.0.11", 80, "172.18.0.9"),))
+    async with daemon(run_dir) as relays:
+        publish(relays, WEB)
+        relays.follow_mesh([with_task], {})
+        await until(redirected_to, "the connections are redirected")
+        (taken,) = redirected_to()
+        publish(relays, WEB, PublishedPort("tcp", taken, 8000))
+        relays.follow_mesh([with_task, Publication("tcp", taken, ())], {})
+        await until(lambda: taken in relay_pids(), "the service has the port")
+        assert taken not in redirected_to()
+        await until(redirected_to, "the connections are redirected to another port")
+
+
 async def test_a_relay_is_not_reported_as_a_program_of_the_host(run_dir: Path) -> None:
     async with daemon(run_dir) as relays:
         publish(relays, PublishedPort("tcp", 8080, 80), NAMES)
