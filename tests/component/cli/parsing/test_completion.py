@@ -83,7 +83,8 @@ async def test_every_command_is_offered_only_its_kind_of_names(
         "app_default": "network",
     }
     for name, group in owners.items():
-        assert {path.split()[0] for path in by_offer[name]} == {group}, name
+        assert {path.split()[0] for path in by_offer[name] - {"timeline"}} == {group}, name
+    assert {name for name in owners if "timeline" in by_offer[name]} == {"app_web"}
     assert {"compose up", "compose run"} <= by_offer["new"]
     assert {"compose logs", "compose exec"} <= by_offer["web"] - by_offer["new"]
     assert "service scale" not in by_offer["app_web"]

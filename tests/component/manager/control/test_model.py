@@ -24,6 +24,7 @@ from pyswarm.common.types import (
     Placement,
     PlacementPreference,
     Policy,
+    RegistryAuth,
     ResourceRequirements,
     Resources,
     ServiceSpec,
@@ -129,10 +130,8 @@ async def test_credentials_stay_with_their_spec_and_never_leave_the_managers(clu
         await client.update_service("web", web.version.index, web.spec, registry_auth_from="x")
     with pytest.raises(InvalidArgument, match=r"registry credentials have 70000 characters"):
         await client.update_service("web", web.version.index, web.spec, registry_auth="x" * 70_000)
-    await put_task(
-        cluster, Task(id="t", service_id=web.id, pull_auth=cluster.store.view.services.find("web").pull_auth)
-    )
-    assert (await client.get_task("t")).pull_auth.value == ""
+    await put_task(cluster, Task(id="t", service_id=web.id, pull_auth=RegistryAuth("one", fallback="two")))
+    assert (await client.get_task("t")).pull_auth == RegistryAuth()
 
 
 async def test_a_spec_that_leaves_tasks_waiting_causes_a_warning(cluster: TestCluster) -> None:

@@ -104,7 +104,7 @@ async def test_an_update_whose_step_raises_stops_no_task(swarm: Swarm, monkeypat
     [
         ("orchestrator", "tasks.orchestrator.loop.Orchestrator._task_change_matters"),
         ("orchestrator", "tasks.orchestrator.features.dependents.Dependents.change"),
-        ("versions", "tasks.orchestrator.follower.followed"),
+        ("versions", "tasks.orchestrator.follower.following_specs"),
     ],
 )
 async def test_a_bug_in_following_changes_stops_no_service(

@@ -193,15 +193,14 @@ async def test_the_history_says_image_gone_exactly_if_a_rollback_refuses(tmp_pat
         old_key = hosts["m1"].store.add(APP, BASE)
         service, _ = await hosts.service(name="web", labels={STACK_LABEL: "app", PROJECT_LABEL: "app"})
         await settled(upkeep)
-        spec = take_snapshot(store.view, "app").spec
-        healthy = Deployment(id="app/1", number=1, spec=spec, state=DeploymentState.HEALTHY)
-        await store.update(lambda tx: tx.create(healthy))
+        opened, spec = store.view.deployments.find("app/1"), take_snapshot(store.view, "app").spec
+        await store.update(lambda tx: tx.update(replace(opened, spec=spec, state=DeploymentState.HEALTHY)))
         await rebuilt(hosts, service, b"2" * 100)
         await settled(upkeep)
 
         async def missing_images() -> tuple[str, ...]:
-            (listed,) = (await client.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name="app"))).objects
-            return msgspec.msgpack.decode(listed, type=DeploymentInfo).missing_images
+            listed = (await client.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name="app"))).objects
+            return msgspec.msgpack.decode(listed[0], type=DeploymentInfo).missing_images
 
         def remove_old_image(name: str) -> None:
             engine = hosts[name].store
