@@ -17,15 +17,14 @@ _LINE = "the quick brown fox jumps over the lazy dog, and then it does it all ov
 
 def bench_logs(rig: Rig, table: SampleTable, lines_per_task: int) -> None:
     """Times the whole log of a service, and its last lines."""
-    tasks = {
-        system: start_talker(cluster, _NAME, _TASKS, lines_per_task) for system, cluster in rig.clusters.items()
-    }
+    # Docker Swarm is no peer here, because its `service logs` can hang before the end of a long log.
+    cluster = rig.clusters["pyswarm"]
+    tasks = start_talker(cluster, _NAME, _TASKS, lines_per_task)
     for options, lines in (((), lines_per_task), (("--tail", str(_TAIL_LINES)), _TAIL_LINES)):
         title = f"`{' '.join(('service logs', *options))}`, {_TASKS * lines:,} lines of {_TASKS} tasks"
-        measure_s = partial(_logs_s, rig, tasks["pyswarm"], options, lines)
-        rig.compare(table, title, measure_s, (*rig.clusters, "engines"))
-    for cluster in rig.clusters.values():
-        remove_service(cluster, _NAME)
+        measure_s = partial(_logs_s, rig, tasks, options, lines)
+        rig.compare(table, title, measure_s, ("pyswarm", "engines"))
+    remove_service(cluster, _NAME)
 
 
 def start_talker(cluster: Cluster, name: str, replicas: int, lines: int) -> list[RunningTask]:

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from servicebench.operations import must, spec_of
+from servicebench.operations import must, poll, spec_of
 from support.cluster import Cluster
 
 from apibench.rig import Rig
@@ -41,6 +41,10 @@ def service_spec(number: int) -> dict[str, Any]:
 
 def recreate_services(cluster: Cluster, numbers: range) -> None:
     """Removes the services with these numbers and creates them again, which replaces their tasks."""
-    for spec in map(service_spec, numbers):
+    specs = [service_spec(number) for number in numbers]
+    staying = len(cluster.get("/tasks")) - len(specs) * REPLICAS
+    for spec in specs:
         must(cluster, "DELETE", f"/services/{spec['Name']}")
+    poll(lambda: len(cluster.get("/tasks")) == staying, "the tasks of the removed services are deleted")
+    for spec in specs:
         must(cluster, "POST", "/services/create", spec)
