@@ -23,30 +23,25 @@ from support.requests import Api
 from support.user_api import UserApi, serving_users
 
 from pyswarm.cli.composefile.convert.contents import MAX_CONTENTS_BYTES
-from pyswarm.cli.deploy.builds import dockerfile, sources
+from pyswarm.cli.deploy.builds import sources
 from pyswarm.cli.main import root
 from pyswarm.cli.shared import input_files
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.backups.swarm_file import MAX_BACKUP_BYTES
-from pyswarm.common.docker import name_templates, recorded_paths, secret_archives, templates
+from pyswarm.common.docker import recorded_paths, secret_archives
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.gotemplate.budget import MAX_STEPS
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime import quotas
 from pyswarm.common.types import Network, NetworkSpec
-from pyswarm.common.types.node import MAX_ROUTES
 from pyswarm.common.types.notify import NotifyTarget
 from pyswarm.common.types.user import User
-from pyswarm.gateway.engine import MAX_ENGINES
 from pyswarm.gateway.header_limit import MAX_HEADER_BYTES
 from pyswarm.gateway.streams.logs import MAX_UNFINISHED_BYTES
-from pyswarm.manager.ca.rotation import MAX_SUCCESSORS
 from pyswarm.manager.consensus.state import MAX_CHANGES
 from pyswarm.manager.control.backup_stores import MAX_STORES
 from pyswarm.manager.tasks.orchestrator.plan_reaper import MAX_COUNTED
 from pyswarm.manager.volume_data.drills.operation import MAX_FILES_BYTES
 from pyswarm.manager.volume_data.operations.steps import MAX_RUNNING
-from pyswarm.overlay.dns import containers, handler
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
 from pyswarm.overlay.ipv6 import tcp_relay, udp_relay
 from pyswarm.proto.control import calls
@@ -314,15 +309,9 @@ ATTEMPTS: dict[str, Callable[[Host, int], Awaitable[Any]]] = {
 #: For the manual's wording of a limit that takes too long to reach, the value in the code.
 CONSTANTS = {
     "Hosts | #": MAX_MESH_INDEX,
-    "All Go templates * | # characters": templates.MAX_CHARS_IN_ALL,
-    "All Go templates * # steps of work": MAX_STEPS,
-    "Templates in * | # steps": name_templates.MAX_NAME_STEPS,
-    "Templates in * only # steps": name_templates.MAX_TASK_STEPS,
-    "Templates in * may take # steps instead": name_templates._MAX_STORED_NAME_STEPS,
     "An API request's body * # for a backup": MAX_BACKUP_BYTES,
     "An API request's headers and path | #": MAX_HEADER_BYTES,  # tried in gateway/test_limits.py
     "A Dockerfile | #": sources._MAX_DOCKERFILE_BYTES,
-    "A Dockerfile * # characters": dockerfile.MAX_EXPANSION_STEPS,
     "Host paths * | # paths": recorded_paths.MAX_PATHS,
     "Host paths * # services": recorded_paths.MAX_PATHS,
     "Files that * | #": secret_archives.MAX_BYTES,
@@ -334,30 +323,21 @@ CONSTANTS = {
     "An environment file* `config.json` | #": input_files.MAX_SETTINGS_BYTES,
     "A password* | #": input_files.MAX_CREDENTIAL_BYTES,
     "A log line | #": MAX_UNFINISHED_BYTES,
-    "Connections to containers * # from each manager": MAX_ENGINES,
     "UDP flows * | #": udp_relay.MAX_FLOWS,
     "TCP connections from * | #": tcp_relay.MAX_CONNECTIONS,
-    "Containers' DNS * swarm, # per container": handler.MAX_OPEN_EACH,
-    "Containers' DNS * # per host, even": handler.MAX_OPEN,
-    "Containers' DNS * networks, # per container": containers._MAX_OPEN_EACH,
-    "Containers' DNS * # per host.": containers._MAX_OPEN,
-    "A host's routes * | #": MAX_ROUTES,
     "Restarts of one replica * | #": MAX_COUNTED,
-    "Former root certificates * | #": MAX_SUCCESSORS,
     **{
         f"{row} {'| * ' * column}| # |": value
         for row, quota in (
             ("Requests per host", quotas.REQUESTS),
-            ("TCP connections per host", quotas.CONNECTIONS),
             ("Event streams per manager", quotas.EVENT_WATCHERS),
             ("Log streams in the swarm", quotas.LOG_READERS),
-            ("Queries to one node, such as for its volumes", quotas.NODE_QUERIES),
         )
-        for column, value in enumerate((quota.total, quota.all_users, quota.per_user))
+        for column, value in enumerate((quota.total, quota.per_user))
     },
 }
 #: The rows that state no fixed size or count.
-OTHER_ROWS = ("Addresses in a network", "Requests from one node", "Node certificate lifetime")
+OTHER_ROWS = ("Addresses in a network",)
 
 
 @pytest.mark.parametrize("wording", ATTEMPTS)
