@@ -17,7 +17,7 @@ from pyswarm.agent.engine import Engine
 from pyswarm.agent.logs.notifier import LogNotifier
 from pyswarm.agent.logs.reader import TaskLog
 from pyswarm.agent.logs.saved import SavedLogs
-from pyswarm.common.docker.log_frames import PIECE_BYTES, Cursor, lines
+from pyswarm.common.docker.log_frames import PIECE_BYTES, Cursor, line_times
 from pyswarm.common.docker.log_merge import Chunk, Merge, joined
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
@@ -203,9 +203,7 @@ class Subscription:
         if not (chunks or self._ends or caught_up):
             return None
         for chunk in chunks:
-            sent = self._sent[chunk.task_id]
-            for line in lines(chunk.frames):
-                sent.read(line.stream, line.time)
+            self._sent[chunk.task_id].read_all(line_times(chunk.frames))
         moved = self._sent if caught_up else {chunk.task_id for chunk in chunks}
         ends, self._ends = self._ends, []
         return pb.PublishLogsMessage(

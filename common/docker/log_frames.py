@@ -11,7 +11,7 @@ kept between them.
 
 import struct
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -21,6 +21,8 @@ from pyswarm.common.errors import InvalidArgument
 STDOUT, STDERR, SYSTEM = 1, 2, 3
 HEADER_BYTES = 8
 TIME_CHARS = 30
+#: Where in a frame the text begins that follows the line's time.
+TEXT_OFFSET = HEADER_BYTES + TIME_CHARS + 1
 #: The engine cuts lines here; the parts of one line have no line feed between them.
 PART_BYTES = 16 * 1024
 #: The limit of one frame's text. Details and custom log drivers add to the size of a part.
@@ -52,26 +54,31 @@ def frame(stream: int, text: bytes) -> bytes:
     return _HEADER.pack(stream, len(text)) + text
 
 
-def lines(frames: bytes, position: int = 0) -> Iterator[Line]:
-    """Yields the log lines in whole frames, from the offset ``position`` on. Raises InvalidArgument for malformed
-    frames, which an untrusted worker may have sent.
+def lines(frames: bytes) -> Iterator[Line]:
+    """Yields the log lines in whole frames. Raises InvalidArgument as ``line_times`` does."""
+    position = 0
+    for stream, time, end in line_times(frames):
+        yield Line(stream, time, frames[position + TEXT_OFFSET : end], end)
+        position = end
+
+
+def line_times(frames: bytes, position: int = 0) -> Iterator[tuple[int, bytes, int]]:
+    """Yields the stream, the time and the end of each log line in whole frames, from the offset ``position`` on.
+    That takes half as long as ``lines``. Raises InvalidArgument for malformed frames, which an untrusted worker
+    may have sent.
     """
-    size = len(frames)
+    size, header_at = len(frames), _HEADER.unpack_from
     while position < size:
         start = position + HEADER_BYTES
         if start > size:
             raise InvalidArgument("a log frame is cut short")
-        end = start + int.from_bytes(frames[position + 4 : start], "big")
-        stream = frames[position]
+        stream, text_bytes = header_at(frames, position)
+        end, space = start + text_bytes, start + TIME_CHARS
         if end > size or stream not in (STDOUT, STDERR):
             raise InvalidArgument("a log frame cannot be read")
-        if (
-            end - start <= TIME_CHARS
-            or frames[start + TIME_CHARS] != _SPACE
-            or frames[start + TIME_CHARS - 1] != _Z
-        ):
+        if end <= space or frames[space] != _SPACE or frames[space - 1] != _Z:
             raise InvalidArgument("a log line has no time")
-        yield Line(stream, frames[start : start + TIME_CHARS], frames[start + TIME_CHARS + 1 : end], end)
+        yield stream, frames[start:space], end
         position = end
 
 
@@ -126,6 +133,14 @@ class Cursor:
             mark = self.stderr
             self.stderr = StreamMark(time, mark.lines + 1 if mark.time == time else 1)
 
+    def read_all(self, times: Iterable[tuple[int, bytes, int]]) -> None:
+        """Advances the cursor past the lines that ``line_times`` has found, much faster than ``read`` would."""
+        marks: dict[int, tuple[bytes, int]] = {STDOUT: self.stdout, STDERR: self.stderr}
+        for stream, time, _ in times:
+            last, count = marks[stream]
+            marks[stream] = (time, count + 1 if last == time else 1)
+        self.stdout, self.stderr = StreamMark(*marks[STDOUT]), StreamMark(*marks[STDERR])
+
     def settle(self, time: bytes) -> None:
         """Gives a starting position to each stream that has none yet, so that older lines are not read later. The
         position is ``time``, or that of the other stream if that is earlier.
@@ -146,17 +161,21 @@ class Resumption:
     def __init__(self, cursor: Cursor) -> None:
         self._cursor = cursor
         self._known = {STDOUT: cursor.stdout, STDERR: cursor.stderr}
+        self._may_repeat = bool(cursor)
 
     def take(self, frames: bytes) -> bytes:
         """Returns the frames whose lines were not read before, and advances the cursor past them."""
+        if not self._may_repeat:
+            self._cursor.read_all(line_times(frames))
+            return frames
         fresh, start, all_new = [], 0, True
-        for line in lines(frames):
-            if self._is_new(line.stream, line.time):
-                self._cursor.read(line.stream, line.time)
-                fresh.append(frames[start : line.end])
+        for stream, time, end in line_times(frames):
+            if self._is_new(stream, time):
+                self._cursor.read(stream, time)
+                fresh.append(frames[start:end])
             else:
                 all_new = False
-            start = line.end
+            start = end
         return frames if all_new else b"".join(fresh)
 
     def _is_new(self, stream: int, time: bytes) -> bool:
@@ -180,6 +199,7 @@ class FollowedResumption(Resumption):
 
     def __init__(self, cursor: Cursor) -> None:
         super().__init__(cursor)
+        self._may_repeat = True
         self._recent: deque[bytes] = deque(maxlen=MAX_REPEATED_LINES)
 
     def _is_new(self, stream: int, time: bytes) -> bool:

@@ -8,7 +8,7 @@ import heapq
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pyswarm.common.docker.log_frames import lines
+from pyswarm.common.docker.log_frames import line_times
 
 
 class Chunk(NamedTuple):
@@ -61,8 +61,8 @@ class Merge:
         consist of log frames.
         """
         first = b""
-        for line in lines(chunk.frames):
-            first = first or line.time
+        for _, time, _ in line_times(chunk.frames):
+            first = first or time
         if first:
             self._owing.discard(source)
             self._serial += 1
@@ -98,10 +98,10 @@ def _first_line_after(frames: bytes, start: int, bound: bytes) -> tuple[bytes, i
     never the result, as the caller knows that it comes next in the merged log.
     """
     cut = start
-    for line in lines(frames, start):
-        if cut > start and line.time > bound:
-            return line.time, cut
-        cut = line.end
+    for _, time, end in line_times(frames, start):
+        if cut > start and time > bound:
+            return time, cut
+        cut = end
     return b"", cut
 
 

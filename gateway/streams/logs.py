@@ -15,9 +15,10 @@ from pyswarm.common.docker.log_frames import (
     STDOUT,
     SYSTEM,
     TASK_NAME_DETAIL,
+    TEXT_OFFSET,
     Cursor,
     frame,
-    lines,
+    line_times,
 )
 from pyswarm.common.errors import InvalidArgument, LimitReached, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock, SystemClock
@@ -151,22 +152,25 @@ class LogStream:
         origin = (chunk.node_id, chunk.service_id, chunk.task_id, chunk.task_name)
         prefix = _details_of_origin(*origin)
         shown: list[bytes] = []
+        times: list[tuple[int, bytes, int]] = []
+        frames, start = chunk.frames, 0
         try:
-            for line in lines(chunk.frames):
-                cursor.read(line.stream, line.time)
-                if line.stream not in self._wanted:
-                    continue
-                head = line.time + b" " if self._timestamps else b""
-                text = line.text
-                if self._details:
-                    attributes, _, text = text.partition(b" ")
-                    head += _details(attributes, *origin) if attributes else prefix
-                if self._unfinished or len(text) >= PART_BYTES:
-                    shown.append(self._joined((chunk.task_id, line.stream), head, text))
-                else:
-                    shown.append(self._framed(line.stream, head + text))
+            times.extend(line_times(frames))
         except InvalidArgument as exc:
             log.warning("a log cannot be read", task=chunk.task_id, reason=str(exc))
+        cursor.read_all(times)
+        for stream, time, end in times:
+            text, start = frames[start + TEXT_OFFSET : end], end
+            if stream not in self._wanted:
+                continue
+            head = time + b" " if self._timestamps else b""
+            if self._details:
+                attributes, _, text = text.partition(b" ")
+                head += _details(attributes, *origin) if attributes else prefix
+            if self._unfinished or len(text) >= PART_BYTES:
+                shown.append(self._joined((chunk.task_id, stream), head, text))
+            else:
+                shown.append(self._framed(stream, head + text))
         return b"".join(shown)
 
     def _joined(self, key: tuple[str, int], head: bytes, text: bytes) -> bytes:

@@ -12,6 +12,7 @@ from pyswarm.common.docker.log_frames import (
     StreamMark,
     epoch_text,
     frame,
+    line_times,
     lines,
     time_text,
 )
@@ -79,6 +80,19 @@ def test_after_a_break_at_any_line_the_rest_is_read_exactly_once(
     for tick, stream, _ in numbered:
         whole.read(stream, at(tick))
     assert cursor == whole
+
+
+@given(logs, st.data())
+def test_a_cursor_passes_many_lines_at_once_as_it_does_one_by_one(
+    log: list[tuple[int, int]], data: st.DataObject
+) -> None:
+    cut = data.draw(st.integers(0, len(log)))
+    at_once, one_by_one = Cursor(), Cursor()
+    for part in (log[:cut], log[cut:]):
+        at_once.read_all(line_times(b"".join(line(tick, b"text", stream) for tick, stream in part)))
+    for tick, stream in log:
+        one_by_one.read(stream, at(tick))
+    assert at_once == one_by_one
 
 
 def test_log_times_are_converted_to_and_from_the_engines_form() -> None:
