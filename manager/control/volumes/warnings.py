@@ -21,6 +21,7 @@ from pyswarm.common.docker.image_volumes import (
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
@@ -36,6 +37,7 @@ from pyswarm.proto.queries import IMAGE_VOLUMES
 #: How many nodes are asked for the volumes of an image, and how long a user waits for them.
 MAX_ASKED, ANSWER_TIMEOUT_S = 10, 0.5
 _MAX_SHOWN = 5
+_MAX_REMEMBERED_IMAGES = 1000
 
 
 class VolumeWarnings:
@@ -46,6 +48,8 @@ class VolumeWarnings:
     def __init__(self, store: Store, queries: QueryBroker) -> None:
         self._store = store
         self._queries = queries
+        #: The ``VOLUME`` paths of images that are pinned to one content, by the image's name and key.
+        self._declared: dict[tuple[str, str], list[str]] = {}
 
     async def of(self, service: Service, former: Service | None) -> list[str]:
         """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
@@ -78,20 +82,29 @@ class VolumeWarnings:
     async def _image_volumes(self, service: Service) -> list[str]:
         """Returns the paths that the service's image declares with ``VOLUME``. The list is empty if none of the
         nodes that are asked has the image.
+
+        A deployment updates every service of its stack, so the nodes are not asked again about a pinned image on
+        which they have agreed.
         """
-        view = self._store.view
+        view, image, key = self._store.view, service.spec.image, service.spec.pyswarm.image_key
+        if (image, key) in self._declared:
+            return self._declared[image, key]
         used = {task.node_id for task in view.tasks.by_service(service.id)}
         nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
         nodes.sort(key=lambda node: (node.manager_status is None, node.id not in used))
-        query = ImageQuery(name=service.spec.image)
+        query = ImageQuery(name=image)
         requests = {node.id: query for node in nodes[:MAX_ASKED]}
         try:
             answers = await self._queries.ask_all(IMAGE_VOLUMES, requests, at_most_s=ANSWER_TIMEOUT_S)
-            declared = map(answers.replies.get, requests)
-            return next((paths for paths in declared if paths is not None), [])
         except PyswarmError:
             # The service is stored already, so the request must not fail for the sake of a warning.
             return []
+        declared = [paths for paths in map(answers.replies.get, requests) if paths is not None]
+        if not declared:
+            return []
+        if (key or "@" in image) and not answers.failed and all(paths == declared[0] for paths in declared):
+            remember(self._declared, (image, key), declared[0], _MAX_REMEMBERED_IMAGES)
+        return declared[0]
 
 
 def _brought_paths(view: View, service: Service) -> set[str]:

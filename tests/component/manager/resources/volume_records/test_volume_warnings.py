@@ -19,6 +19,7 @@ from pyswarm.common.types.service import Endpoint, PortConfig
 from pyswarm.manager.control.volumes.warnings import order_warnings, volume_warnings
 
 START_FIRST = UpdateConfig(order="start-first")
+PINNED = "app:1@sha256:" + "a" * 64
 
 
 def volume(source: str = "data", target: str = "/data", read_only: bool = False, **options: str) -> Mount:
@@ -105,3 +106,23 @@ async def test_a_volume_of_the_image_is_found_on_a_node_and_named_except_when_sc
             said.clear()
             service = await client.update_service(service.id, service.version.index, spec, warn=said.append)
             assert len(said) == warnings
+
+
+@pytest.mark.parametrize(
+    ("image", "other_path", "is_remembered"),
+    [(PINNED, "/logs", True), (PINNED, "/other", False), ("app:1", "/logs", False)],
+)
+async def test_the_nodes_are_asked_only_once_about_a_pinned_image_on_which_they_agree(
+    image: str, other_path: str, is_remembered: bool
+) -> None:
+    async with running(2) as (cluster, hosts):
+        for host, path in zip(hosts, ("/logs", other_path), strict=True):
+            host.engine.image_store.add(image, b"layer", Volumes={path: {}})
+        client, said = cluster.client(), list[str]()
+        spec = ServiceSpec(name="app", task_template=TaskSpec(container_spec=ContainerSpec(image=image)))
+        service = await client.create_service(spec)
+        for host in hosts:
+            host.engine.image_store.add(image, b"layer", Volumes={"/new": {}})
+        await client.update_service(service.id, service.version.index, spec, warn=said.append)
+        (warning,) = said
+        assert f"at {'/logs' if is_remembered else '/new'} (a VOLUME of the image)" in warning
