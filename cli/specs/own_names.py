@@ -13,7 +13,6 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 from pyswarm.common.docker.secret_versions import file_of
-from pyswarm.common.ids import refers_to
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
@@ -21,6 +20,9 @@ if TYPE_CHECKING:
 
 def find_object(client: Client, kind: str, ref: str) -> Any:
     """Returns the secret, config or service that ``ref`` means by ``refers_to``, or None."""
+    # Imported here, as it loads OpenSSL, and most commands name no other object.
+    from pyswarm.common.ids import refers_to
+
     if not ref:
         return None
     try:
@@ -68,4 +70,6 @@ def with_own_names(client: Client, given: Mapping[str, Any], spec: ServiceSpec |
 
 def _names_of(ref: str, objects: list[tuple[str, str]]) -> list[str]:
     """Returns the names of those ``objects``, given by ID and name, that ``ref`` means, or else only ``ref``."""
+    from pyswarm.common.ids import refers_to
+
     return [name for object_id, name in objects if refers_to(ref, object_id, name)] or [ref]

@@ -130,6 +130,11 @@ def test_a_client_of_the_local_socket_imports_nothing_for_contexts_tls_or_ssh() 
     assert not {"ssl", "subprocess", "hashlib", "pyswarm.cli.api.context_store"} & {*loaded.split()}
 
 
+def test_the_command_service_update_does_not_load_openssl() -> None:
+    loaded = output_of("import sys, pyswarm.cli.commands.service.update; print(*sys.modules)")
+    assert not {"ssl", "hashlib"} & {*loaded.split()}
+
+
 def test_the_client_works_without_what_only_linux_has(tmp_path: Path) -> None:
     script = f"""
 import importlib, os, pkgutil, socket, sys, time
