@@ -219,20 +219,21 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
         ctx = click.get_current_context()
         name = f"{ctx.parent.command.name if ctx.parent else ''} {ctx.command.name}"
         endpoint = chosen_endpoint(ctx.find_root().params)
-        with closing(DaemonHost(endpoint, any_manager=name not in _FOR_ONE_HOST)) as host:
-            client = Client(host)
-            try:
-                return function(client, *args, **kwargs)
-            except NoDaemon as exc:
-                if name not in _FOR_ONE_HOST or endpoint.context == DEFAULT_CONTEXT or not endpoint.is_remote:
-                    raise
-                remedy = f"'{name}' is for one host: to run it on another, name that with 'pyswarm -H URL'"
-                raise NoDaemon(with_advice(exc, remedy)) from exc
-            except CliError as exc:
-                from pyswarm.cli.api.rights import reword_error
-
-                reword_error(client, exc)
+        # The host is closed last, as the command's own resources, such as a project's lock, need it to end.
+        host = ctx.with_resource(closing(DaemonHost(endpoint, any_manager=name not in _FOR_ONE_HOST)))
+        client = Client(host)
+        try:
+            return function(client, *args, **kwargs)
+        except NoDaemon as exc:
+            if name not in _FOR_ONE_HOST or endpoint.context == DEFAULT_CONTEXT or not endpoint.is_remote:
                 raise
+            remedy = f"'{name}' is for one host: to run it on another, name that with 'pyswarm -H URL'"
+            raise NoDaemon(with_advice(exc, remedy)) from exc
+        except CliError as exc:
+            from pyswarm.cli.api.rights import reword_error
+
+            reword_error(client, exc)
+            raise
 
     return update_wrapper(run, function)
 

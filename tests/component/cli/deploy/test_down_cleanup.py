@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer
 from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.labels import (
@@ -63,6 +64,22 @@ def test_down_ends_once_the_bridge_is_gone(world: World) -> None:
     output, duration_s = down(world, lingers_s=15)
     assert 15 <= duration_s < 17
     assert "still has" not in output
+
+
+def test_the_lock_is_released_before_the_host_is_closed(world: World) -> None:
+    """Over SSH, no request reaches a host that is closed."""
+    request, events = Client.request, []
+
+    def recorded(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        events.append(f"{method} {path}")
+        return request(client, method, path, *args, **kwargs)
+
+    with (
+        mock.patch.object(Client, "request", recorded),
+        mock.patch.object(DaemonHost, "close", side_effect=lambda: events.append("close")),
+    ):
+        down(world, lingers_s=0)
+    assert events[-2:] == ["DELETE /pyswarm/projects/app/lock", "close"]
 
 
 def test_a_bridge_that_stays_is_reported(world: World) -> None:
