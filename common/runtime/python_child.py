@@ -6,6 +6,7 @@ dropped.
 
 import asyncio
 import os
+import ssl
 import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Callable
@@ -59,6 +60,9 @@ def serve(request_type: type[Request], handle: Callable[[Request], object]) -> N
     """
     forbid_core_dumps()
     accept_private_cas()
+    # The library requests would trust only the public CAs that come with it, and not the system's.
+    if system_cas := ssl.get_default_verify_paths().cafile:
+        os.environ.setdefault("REQUESTS_CA_BUNDLE", system_cas)
     with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
         try:

@@ -86,8 +86,8 @@ def issue(issuer: Path, name: str = "server", address: str = HOST, days: int = 1
 def ca(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A private CA, which the system trusts."""
     path = new_ca(tmp_path / "ca.pem")
-    for name in ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"):
-        monkeypatch.setenv(name, str(path))
+    monkeypatch.setenv("SSL_CERT_FILE", str(path))
+    monkeypatch.delenv("REQUESTS_CA_BUNDLE", raising=False)  # a server has no such variable
     for name in ("https_proxy", "no_proxy", "all_proxy"):
         monkeypatch.delenv(name, raising=False)
         monkeypatch.delenv(name.upper(), raising=False)
