@@ -84,7 +84,7 @@ def deploy_project(
     warn(None, [escaped(warning) for warning in plan.warnings if warning not in choices.shown_warnings])
     stopped = to_start(plan, translation, choices)
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
-        recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
+        recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids, from_files=True)
     move_in.vacate()
     stop_databases(client, project.name, databases_among(plan.steps.gone), planner.replaced_databases(plan))
     # Stopped services that depend on a service of the plan are started after the plan is applied. A service waits

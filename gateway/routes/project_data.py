@@ -2,7 +2,10 @@
 ``common/types/project_data.py``.
 """
 
+from typing import TypeVar
+
 from aiohttp import web
+from msgspec.structs import replace
 
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.types.base import Object
@@ -17,10 +20,11 @@ from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
+T = TypeVar("T", bound=Object)
 _FIRST_BACKUP = ProjectBackupRequest(is_first=True, max_pause_s=10.0)
 
 
-async def _options(request: web.Request, of: type[Object]) -> Object:
+async def _options(request: web.Request, of: type[T]) -> T:
     return convert(decode_json(await request.read() or b"{}"), of, "the request")
 
 
@@ -36,7 +40,10 @@ async def back_up(request: web.Request) -> web.Response:
     """Starts backups of the volumes and paths of a Compose project, with the options in the request's body. The
     response says what was started and what was left out.
     """
-    return await _answer(request, calls.BACKUP_PROJECT, await _options(request, ProjectBackupRequest))
+    options = replace(
+        await _options(request, ProjectBackupRequest), waits_for_sizes=flag(request, "waitsForSizes")
+    )
+    return await _answer(request, calls.BACKUP_PROJECT, options)
 
 
 async def back_up_first(request: web.Request) -> web.Response:

@@ -78,6 +78,7 @@ async def begin(request: web.Request) -> web.Response:
         convert(decode_json(await request.read()), _NewDeployment, "deployment"),
     )
     asked = pb.DeploymentRequest(name=name, token=token, note=encode_spec(new.note), backups=new.backups)
+    asked.is_from_files = flag(request, "fromFiles")
     await (await request.app[BACKEND].control()).call(calls.CREATE_DEPLOYMENT, asked)
     return web.Response(status=204)
 

@@ -537,18 +537,20 @@ class LockProjectReply(_message.Message):
     def __init__(self, holder: _Optional[str] = ..., is_half_done: _Optional[bool] = ..., shown_notices: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeploymentRequest(_message.Message):
-    __slots__ = ("name", "token", "note", "backups", "state")
+    __slots__ = ("name", "token", "note", "backups", "state", "is_from_files")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
+    IS_FROM_FILES_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: str
     note: bytes
     backups: _containers.RepeatedScalarFieldContainer[str]
     state: str
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., note: _Optional[bytes] = ..., backups: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ...) -> None: ...
+    is_from_files: bool
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., note: _Optional[bytes] = ..., backups: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., is_from_files: _Optional[bool] = ...) -> None: ...
 
 class RollbackRequest(_message.Message):
     __slots__ = ("name", "token", "number", "with_data", "prune")

@@ -98,8 +98,9 @@ class Swarm:
         """Deploys a stack with a secret and a task on every host. Raises if a deployment is refused."""
         lab, file = self.lab, self.lab.datadir / "stack.yml"
         file.write_text(STACK)
+        options = ("--resolve-image=never", "--require-backup", "--detach")
         for _ in range(2):
-            lab.sh("h1", "pyswarm", "stack", "deploy", "--resolve-image", "never", "-d", "-c", str(file), name)
+            lab.sh("h1", "pyswarm", "stack", "deploy", *options, "-c", str(file), name)
         for host in self.hosts:
             listed = (host, "ps", "-q", "--filter", f"name={name}_app")
             wait_until(lambda listed=listed: lab.docker(*listed).stdout, LIMIT_S, f"{host} runs it")

@@ -61,7 +61,7 @@ def deploy(
         plan, recorder = planner.plan(), Recorder(client, lock)
         if not plan.is_empty or recorder.follows_half_done:
             backup_ids = () if no_backup else _back_up(client, backup, plan)
-            recorder.begin(describe(stack, Path(files[0]).parent, plan, ()), backup_ids)
+            recorder.begin(describe(stack, Path(files[0]).parent, plan, ()), backup_ids, from_files=True)
         with recorder.applying():
             ids = planner.apply()
         # As in Docker Swarm, the wait may never end, and must not hold up the deployment that repairs the stack.

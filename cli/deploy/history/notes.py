@@ -30,7 +30,6 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
         "Changes": ["completes the last one"] if plan.is_empty else list(_changes(f"{project}_", plan, renames)),
         "DataChanges": list(_data_changes(plan)),
         "Renamed": [rename.old for rename in renames],
-        "IsFromFiles": True,
     }
 
 

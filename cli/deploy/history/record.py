@@ -36,17 +36,18 @@ class Recorder:
         """
         return self._lock.is_half_done
 
-    def begin(self, described: dict[str, Any], backups: Sequence[str] = ()) -> None:
+    def begin(self, described: dict[str, Any], backups: Sequence[str] = (), *, from_files: bool = False) -> None:
         """Adds the deployment to the project's history. Call it before the first change.
 
         ``described`` is the summary of the changes, as fields of ``DeploymentNote``, and ``backups`` are the ids
-        of the backups that were taken just before.
+        of the backups that were taken just before. ``from_files`` says that the deployment applies Compose files.
         """
         # So far, the lock may have been only in the memory of a leader that was lost.
         renew(self._client, self._lock)
         path = project_path(self._lock.project, "deployments")
         body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
-        self._client.post(path, body, token=self._lock.token)
+        # A daemon of the previous release ignores an unknown parameter, but would refuse an unknown field.
+        self._client.post(path, body, token=self._lock.token, fromFiles=str(int(from_files)))
         self._has_begun = True
 
     @contextmanager

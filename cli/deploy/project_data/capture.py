@@ -127,10 +127,11 @@ class DeploymentBackup:
         self._check_stored()
 
     def _begin(self, *, waits_for_sizes: bool) -> Any:
-        return self._ask({"IsForDeployment": True, "WaitsForSizes": waits_for_sizes})
+        # A daemon of the previous release ignores an unknown parameter, but would refuse an unknown field.
+        return self._ask({"IsForDeployment": True}, waitsForSizes=str(int(waits_for_sizes)))
 
-    def _ask(self, request: dict[str, Any]) -> Any:
-        return ask(self._client, self._project, "backup", request, gives_up=True, hint=self._hint)
+    def _ask(self, request: dict[str, Any], **query: str) -> Any:
+        return ask(self._client, self._project, "backup", request, gives_up=True, hint=self._hint, **query)
 
     def _complete(self, answer: Any, *, must_succeed: bool, until_stored: bool) -> tuple[str, ...]:
         """Returns the IDs of the backups that the managers' ``answer`` has begun, once the data is captured, or

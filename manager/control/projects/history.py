@@ -84,7 +84,7 @@ class ProjectHistory(ControlHandlers):
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
         note, backups = _truncated(decoded(request.note, DeploymentNote)), _lines(request.backups, _MAX_BACKUPS)
         is_upgraded = self._store.can_store(previous_release.NEW_FORMAT)
-        note = replace(note, is_from_files=note.is_from_files and is_upgraded)
+        note = replace(note, is_from_files=request.is_from_files and is_upgraded)
         new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
         snapshot = take_snapshot(self._store.view, request.name)
         if note.renamed:
