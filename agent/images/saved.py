@@ -192,7 +192,7 @@ class SavedImages:
         configuration = before.configuration if before is not None else b""
         lacking = {digest for digest in image.content.layers if not strict_path.exists(self._layer_path(digest))}
         if lacking or not configuration:
-            make_directory_durably(self._folder)
+            await asyncio.to_thread(make_directory_durably, self._folder)
             async with aclosing(self._store.parts(image, frozenset(lacking), self._folder)) as parts:
                 async for part in parts:
                     if isinstance(part, bytes):
