@@ -113,7 +113,7 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     require_binary("restic", "rsync")
     folder = tmp_path_factory.mktemp("registry")
     with (
-        Cluster.on_a_new_lab("release", hosts=3, managers=3, default_backups=False) as made,
+        Cluster.on_a_new_lab("rel", hosts=3, managers=3, default_backups=False) as made,
         image_registries(made.lab, made.hosts, folder),
     ):
         pyswarm(made, "login", "-u", USER, "-p", PASSWORD, ADDRESS)

@@ -39,7 +39,7 @@ HOSTS = 3
 #: A part that still fails is tried again, and fails again, within this time.
 _QUIET_S = 15.0
 #: The loops that start at their first use, so that a manager lacks them after a restart, or that end with a step.
-_LOOPS_ON_DEMAND = frozenset({"engine-sockets.accept", "agent.step-timer"})
+_LOOPS_ON_DEMAND = frozenset({"engine-sockets.accept", "agent.step-timer", "manager.upgrade"})
 #: The loops of single tasks. The faults may leave a host without tasks.
 _LOOPS_OF_TASKS = frozenset({"agent.task", "agent.exit-watch"})
 _MOST_WARNINGS = 30

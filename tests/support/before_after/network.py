@@ -17,6 +17,7 @@ from dnslib import QTYPE, DNSRecord
 
 from pyswarm.overlay.linux.netns import entered
 from support.before_after.containers import Container
+from support.deadline import crowd
 
 NO_ANSWER = "no answer"
 #: The answer of a port on which the container's own program listens.
@@ -84,7 +85,8 @@ def ask_port(netns: str, protocol: str, address: str, port: int) -> str:
     with entered(netns):
         client = socket.socket(family, _KINDS[protocol])
     with client:
-        client.settimeout(_TIMEOUT_S)
+        # On a busy machine, the probe's own late answer would look like a program that waits for a request.
+        client.settimeout(_TIMEOUT_S * crowd())
         try:
             client.connect((address, port))
         except OSError:

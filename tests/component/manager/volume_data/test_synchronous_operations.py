@@ -10,6 +10,7 @@ from support.synchronous_user import NAME, SIZED, SYNC, User, synchronous_user
 
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.sync_status import Condition
+from pyswarm.manager.volume_data.operations.jobs import UNREACHABLE_S
 
 pytestmark = pytest.mark.slow
 
@@ -99,9 +100,19 @@ def test_a_move_fails_if_its_target_is_lost_and_the_tasks_start_again(user: User
     user.up()
     first, second = user.primary, user.standby
     operation = user.run(f"volume move --detach {NAME} {second.name}").strip()
+    while not user.world.store.view.operations.find(operation).stops:
+        user.world.wait(0.001)
     user.cut_off(second, 40)
     assert user.world.store.view.operations.find(operation).state is OperationState.FAILED
     assert user.starts[1:] == [(first.name, (1,))]
+
+
+def test_a_move_stops_no_task_if_its_target_is_lost_before_it_has_the_images(user: User) -> None:
+    user.up()
+    operation = user.run(f"volume move --detach {NAME} {user.standby.name}").strip()
+    user.cut_off(user.standby, 2 * UNREACHABLE_S)
+    assert user.world.store.view.operations.find(operation).state is OperationState.FAILED
+    assert user.starts[1:] == []
 
 
 def test_the_plan_for_a_lost_host_promises_every_write_only_while_that_is_true(user: User) -> None:
