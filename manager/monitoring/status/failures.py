@@ -74,9 +74,8 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     if status.was_interrupted:
         cause = f"The container was stopped on {host}: {after_label(status.message)}."
         cause += _exit_code(task)
-        return Explanation(
-            "was interrupted", cause, "Wait for the new task, and find out who stopped the container.", (tasks,)
-        )
+        remedy = "Wait for the new task. Unless the host has restarted, find out who stopped the container."
+        return Explanation("was interrupted", cause, remedy, (tasks,))
     if status.state is TaskState.COMPLETE:
         return Explanation(
             "keeps exiting" if is_repeated else "has exited",
