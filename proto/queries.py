@@ -82,7 +82,6 @@ def decode_body(body: bytes, of: type[_Body]) -> _Body:
 
 
 LIST_VOLUMES = Query("volume.list", VolumeQuery, list[VolumeInfo])
-#: Another name of the same query, which nodes have always accepted.
 GROW_VOLUME = Query("volume.grow", VolumeResize, _EMPTY)
 REMOVE_VOLUME = Query("volume.remove", VolumeQuery, _EMPTY)
 PRUNE_VOLUMES = Query("volume.prune", VolumePrune, list[VolumeInfo])
