@@ -57,6 +57,9 @@ async def _find(engine: Engine, images: SwarmImages, query: ImageQuery) -> Image
 async def image_volumes(engine: Engine, query: ImageQuery) -> list[str] | None:
     """Returns the paths of the ``VOLUME`` lines of an image, or None if the engine does not have the image."""
     image = await engine.image_store.find(query.name)
+    # A search by key lists all images while a user waits, so it is made only if another build has taken the name.
+    if image is not None and query.key not in ("", image.content.key):
+        image = await engine.image_store.find(query.name, query.key)
     return declared_volumes(image.content) if image is not None else None
 
 

@@ -92,7 +92,7 @@ class VolumeWarnings:
         used = {task.node_id for task in view.tasks.by_service(service.id)}
         nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
         nodes.sort(key=lambda node: (node.manager_status is None, node.id not in used))
-        query = ImageQuery(name=image)
+        query = ImageQuery(name=image, key=key)
         requests = {node.id: query for node in nodes[:MAX_ASKED]}
         try:
             answers = await self._queries.ask_all(IMAGE_VOLUMES, requests, at_most_s=ANSWER_TIMEOUT_S)

@@ -126,3 +126,24 @@ async def test_the_nodes_are_asked_only_once_about_a_pinned_image_on_which_they_
         await client.update_service(service.id, service.version.index, spec, warn=said.append)
         (warning,) = said
         assert f"at {'/logs' if is_remembered else '/new'} (a VOLUME of the image)" in warning
+
+
+async def test_the_warning_is_about_the_services_own_build_after_another_has_taken_its_name() -> None:
+    async with running(1) as (cluster, (host,)):
+        images, client, said = host.engine.image_store, cluster.client(), list[str]()
+        images.add("app:1", b"layer", Volumes={"/logs": {}})
+        spec = ServiceSpec(name="app", task_template=TaskSpec(container_spec=ContainerSpec(image="app:1")))
+        created = await client.create_service(spec)
+
+        def pin(tx: Any) -> None:
+            stored = tx.view.services.find(created.id)
+            extras = replace(stored.spec.pyswarm, image_key=images.key("app:1"))
+            tx.update(replace(stored, spec=replace(stored.spec, pyswarm=extras)))
+
+        await cluster.store.update(pin)
+        images.images["app:old"] = images.images["app:1"]
+        images.add("app:1", b"layer", Volumes={"/new": {}})
+        service = await client.get_service(created.id)
+        await client.update_service(service.id, service.version.index, spec, warn=said.append)
+        (warning,) = said
+        assert "at /logs (a VOLUME of the image)" in warning
