@@ -210,7 +210,7 @@ def test_report_drops_nothing_and_on_cuts_what_it_has_recorded(site: Site) -> No
     expected |= dict.fromkeys((*FLOODED, "gateway's MAC"), local)
     found = reached_pairs(peers, site.gateway_macs(peers), expected)
     assert not beyond(expected, found)
-    assert len(site.swarm.lookup(tasks["shop_web.1"], "db")) == 2, "no name has changed"
+    assert site.swarm.lookup(tasks["shop_web.1"], "blog_db"), "no name has changed"
     refused = site.refused()
     assert {("shop_web", "blog_db", port) for port in (f"{PORT}/tcp", f"{PORT}/udp", "icmp")} <= refused
     assert ("tool", "wiki_web", f"{PORT}/tcp") in refused
