@@ -67,7 +67,7 @@ def host_paths(
         if peers:
             found.append(TransportPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes))
     if routed:
-        transport = transports.of(_local(routed[0]))
+        transport = transports.routed
         peers = clear.peers(state.nodes.values(), node_id, underlay.addr)
         addrs = {peer: addr for peer, addr in peers.items() if transport.describe(peer) == "routed"}
         mtu = _needed_mtu(routed, transport.mtu(underlay))
@@ -82,10 +82,6 @@ def _needed_mtu(networks: Iterable[NetworkEntry], room_bytes: int) -> int:
     networks.
     """
     return min(max((network.mtu for network in networks), default=room_bytes), room_bytes)
-
-
-def _local(network: NetworkEntry) -> LocalNetwork:
-    return msgspec.convert(network, LocalNetwork, from_attributes=True)
 
 
 def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[str, Echo]]]) -> ProbeResult:

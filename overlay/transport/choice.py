@@ -26,13 +26,18 @@ class Transports(msgspec.Struct, frozen=True):
     #: The nodes to which at least one routed network of this host sends without encapsulation.
     direct: frozenset[str] = frozenset()
 
+    @property
+    def routed(self) -> Transport:
+        """The transport of routed networks."""
+        return Routed(self.clear.port, fallback=self.clear, direct=self.direct)
+
     def of(self, network: LocalNetwork) -> Transport:
         """Returns the transport that carries a network's packets between hosts: plain VXLAN, WireGuard or direct
         routing. For an encrypted network, raises OverlayError if ``encrypted`` is None, so that nothing is sent
         unencrypted.
         """
         if network.transport is NetworkTransport.ROUTED:
-            return Routed(self.clear.port, fallback=self.clear, direct=self.direct)
+            return self.routed
         if network.transport is not NetworkTransport.ENCRYPTED:
             return self.clear
         if self.encrypted is None:

@@ -5,8 +5,10 @@ from collections.abc import Collection
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.overlay.checks.hosts import TransportPaths, oversized, probe_result
+from pyswarm.common.types import NetworkTransport
+from pyswarm.overlay.checks.hosts import TransportPaths, host_paths, oversized, probe_result
 from pyswarm.overlay.checks.pathmtu import path_mtus
+from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
 from pyswarm.overlay.linux.ping import Request
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
@@ -52,3 +54,10 @@ def test_a_network_whose_packets_cannot_leave_the_host_is_named() -> None:
     networks = [LocalNetwork(f"id{mtu}", f"net{mtu}", 5, "10.0.1.0/24", "10.0.1.1", mtu) for mtu in (1350, 1450)]
     (found,) = oversized(networks, Underlay("192.0.2.1", 2, 1400), Transports(Vxlan()))
     assert (found.network, found.repaired, "only 1350 bytes" in found.text) == ("net1450", False, True)
+
+
+def test_a_routed_network_adds_a_path_without_a_tunnel() -> None:
+    network = NetworkEntry("id", "app", 4097, "10.0.1.0/24", "10.0.1.1", 1500, transport=NetworkTransport.ROUTED)
+    state = OverlayState(networks={"id": network})
+    _, routed = host_paths(state, "n1", Underlay("192.0.2.1", 2, 1500), Transports(Vxlan()))
+    assert (routed.device, routed.mtu) == ("", 1500)
