@@ -17,9 +17,6 @@ _INTENDED = {
     "a hostname does not add to a service's name": (
         rf"A twin{_NETWORK} \| twin/h2@front vip:twin@front \| vip:twin@front"
     ),
-    "names outside the swarm resolve on an internal network": (
-        r'(A|A/tcp|TXT) \S+\.example\.(org|test) \|  \| (192\.0\.2\.80|"external") \| hidden/h1'
-    ),
 }
 INTENDED = frozenset(_INTENDED)
 
