@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from support.env import require_binary, wait_until
 from support.image_registry import ADDRESS, PASSWORD, USER, client_folder, image_registries, publish
 from support.volume_commands import IDLE, inside, pyswarm
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1800)]
 
 DB = f"{ADDRESS}/db:15"
 #: The services that run the application's image.
@@ -134,9 +135,7 @@ def change_leader(swarm: Cluster) -> None:
     swarm.wait_ready()
 
 
-@pytest.mark.parametrize(
-    "client", ["docker", *(pytest.param(client, marks=pytest.mark.long) for client in ("pyswarm", "compose"))]
-)
+@pytest.mark.parametrize("client", ["docker", "pyswarm", "compose"])
 def test_a_broken_release_is_rolled_back_and_a_rehearsed_one_is_deployed(
     swarm: Cluster, client: str, tmp_path: Path
 ) -> None:
@@ -147,6 +146,7 @@ def test_a_broken_release_is_rolled_back_and_a_rehearsed_one_is_deployed(
     shop.wait_healthy(1)
     shop.sql("insert into orders values ('ann')")
     shop.command("backup")
+    backed_up_at = datetime.now(UTC).isoformat()
     assert "is up to date" in shop.command("diff --exit-code")
 
     shop.write("next")
@@ -165,7 +165,8 @@ def test_a_broken_release_is_rolled_back_and_a_rehearsed_one_is_deployed(
         shop.command("rollback --data --force", exit_code=1)
         shop.command("rollback")
         assert shop.sql("select to_regclass('orders') is null") == "t", "the earlier migration does not run"
-        shop.command("restore --force")
+        # The first scheduled backup may be newer, and lack the table.
+        shop.command(f"restore --force --at {backed_up_at}")
     else:
         assert before["Backup"]
         shop.command("rollback --data --force")
