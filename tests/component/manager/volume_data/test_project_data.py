@@ -301,7 +301,7 @@ def test_up_reports_a_backup_that_fails_after_its_capture(world: World) -> None:
     with (
         slow(CREATE_BACKUP_SET.name, total_bytes=0),
         failing("backup_create_set", "app_"),
-        mock.patch.object(Recorder, "begin", side_effect=lambda *_args: world.wait(70)),
+        mock.patch.object(Recorder, "begin", side_effect=lambda *_args, **_options: world.wait(70)),
     ):
         output = up(world, image="web:2")
     assert re.search("will not work.*the disk is full", "\n".join(output.splitlines()[-5:]))
