@@ -67,7 +67,7 @@ class Auditor:
             if not (exc.retryable or isinstance(exc, OutcomeUnknown)):
                 self._trail.add(audited.ended(self._now_ns(), exc.code))
             raise
-        if not (audited.noted or audited.is_plain_update):
+        if not (audited.noted or audited.is_update):
             self._trail.add(audited.ended(self._now_ns(), "ok"))
         return reply
 

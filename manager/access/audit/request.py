@@ -70,9 +70,9 @@ class AuditedRequest:
             check_change(caller, tx, self._kind)
 
     @property
-    def is_plain_update(self) -> bool:
-        """Whether the request has no effect but to store an object's spec, so that an equal spec is no change."""
-        return self._action == "update" and self._kind in (*_DESCRIBED_KINDS, "node", "cluster")
+    def is_update(self) -> bool:
+        """Whether the request updates an object. An update that stores nothing has changed nothing."""
+        return self._action == "update"
 
     def note(self, tx: Transaction) -> bytes | None:
         """Returns the encoded audit event that is stored in the same log entry as the transaction. Returns None
@@ -80,7 +80,7 @@ class AuditedRequest:
         """
         old, new = main_change(tx, self._kind)
         changes = in_words(changes_of(old, new))
-        if self.is_plain_update and self._kind in _DESCRIBED_KINDS and not changes:
+        if self.is_update and self._kind in _DESCRIBED_KINDS and not changes:
             return None
         changed = new or old
         name, object_id = (name_of(changed), changed.id) if changed is not None else (self._name_in_request(), "")

@@ -42,6 +42,15 @@ async def test_what_cannot_get_a_size_is_refused() -> None:
             await cluster.client().create_service(sized_spec("new", size="1G"))
 
 
+async def test_an_update_with_the_present_settings_is_not_audited() -> None:
+    async with running(1) as (cluster, (host,)):
+        host.has("data")
+        await update(cluster, "data", fs="btrfs")
+        audited = await cluster.client().read_audit({"type": ["volume"]})
+        await update(cluster, "data", fs="btrfs")
+        assert await cluster.client().read_audit({"type": ["volume"]}) == audited != []
+
+
 async def test_a_volume_that_its_node_has_lost_is_listed_until_it_is_given_up() -> None:
     async with running(1) as (cluster, (host,)):
         host.has("data")
