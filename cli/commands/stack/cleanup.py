@@ -37,11 +37,12 @@ _ANSWER_TIMEOUT_S = 10.0
 
 
 class _Removed(NamedTuple):
-    """What a command has removed from a stack. ``services`` has the names of the services, by their IDs."""
+    """What a command has removed from a stack, and the IDs of the services that the swarm still has."""
 
     stack: str
-    services: dict[str, str]
+    service_names: Collection[str]
     network_ids: Collection[str]
+    remaining_service_ids: Collection[str]
 
 
 class _Leftover(NamedTuple):
@@ -54,7 +55,7 @@ class _Leftover(NamedTuple):
 @contextmanager
 def awaiting_cleanup(client: Client, stack: str) -> Iterator[list[str]]:
     """After the block, waits until the stack's hosts have no container, empty image volume or bridge of the
-    services and networks that the block has removed.
+    services and networks that the block has removed. A container that an earlier removal has left counts too.
 
     Yields a list that then gets an error message for each container that stays. A bridge or volume that stays
     causes only a warning, as in Docker Compose, because others may use it. Only an admin's command waits for
@@ -64,14 +65,14 @@ def awaiting_cleanup(client: Client, stack: str) -> Iterator[list[str]]:
     services, network_ids = _services(client, stack), _network_ids(client, stack)
     errors: list[str] = []
     yield errors
-    remaining = _services(client, stack)
-    services = {service_id: name for service_id, name in services.items() if service_id not in remaining}
-    removed = _Removed(stack, services, network_ids - _network_ids(client, stack))
-    if not removed.services and not removed.network_ids:
-        return
+    # A container can have the stack's label from its image, so the services outside the stack count too.
+    remaining = {service["ID"] for service in client.listed("services")}
+    names = {name for service_id, name in services.items() if service_id not in remaining}
+    removed = _Removed(stack, names, network_ids - _network_ids(client, stack), remaining)
     is_admin = swarm_if_admin(client) is not None
     for node in client.listed("nodes"):
-        if node["ID"] in node_ids and node["Status"]["State"] == "ready":
+        # Once the services are gone, as when the user repeats the command, nothing says which hosts they ran on.
+        if (node["ID"] in node_ids or not services) and node["Status"]["State"] == "ready":
             with closing(client.another(_ANSWER_TIMEOUT_S)) as impatient_client:
                 left = _wait_for_host(impatient_client, node["ID"], removed, is_admin=is_admin)
             for leftover in left:
@@ -117,7 +118,8 @@ def _engine_leftovers(engine: NodeEngine, removed: _Removed) -> list[_Leftover]:
                 left.append(_Leftover(f"the network {bridge['Name']}, and removes it once no container uses it"))
         for container in engine.get("/containers/json", all="1", filters=of_stack):
             name, labels = container["Names"][0].lstrip("/"), container["Labels"]
-            if task_of_container(name, labels) and labels.get(SERVICE_ID_LABEL) in removed.services:
+            is_of_removed = labels.get(SERVICE_ID_LABEL) not in removed.remaining_service_ids
+            if task_of_container(name, labels) and is_of_removed:
                 left.append(_Leftover(f"the container {name}, and keeps trying to remove it", is_container=True))
     except CliError:
         # A host that does not answer must not hold up the removal.
@@ -137,7 +139,7 @@ def _volume_leftovers(client: Client, node_id: str, removed: _Removed) -> list[_
     left = []
     for volume in volumes:
         mount = named_mount(volume["Name"], volume.get("Labels") or {})
-        is_of_removed = mount is not None and mount.service_name in removed.services.values()
+        is_of_removed = mount is not None and mount.service_name in removed.service_names
         if is_of_removed and "Settings" not in volume["Pyswarm"]:
             left.append(_Leftover(f"the volume {volume['Name']}, which no service uses"))
     return left

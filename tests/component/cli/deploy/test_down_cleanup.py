@@ -160,6 +160,30 @@ def test_a_removal_fails_if_a_container_stays(world: World, command: str) -> Non
     assert "is removed" not in outcome.output
 
 
+@pytest.mark.parametrize("command", ["compose down", "compose down -v", "stack rm --detach=false app"])
+def test_a_repeated_removal_fails_until_the_container_is_gone(world: World, command: str) -> None:
+    (task,) = world.store.view.tasks.values()
+    labels = {
+        OURS_LABEL: "",
+        TASK_ID_LABEL: "t",
+        TASK_NAME_LABEL: "app_web.1.t",
+        SERVICE_ID_LABEL: task.service_id,
+    }
+    request, containers = Client.request, [{"Names": ["/app_web.1.t"], "Labels": labels}]
+
+    def with_containers(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if path.endswith("/engine/containers/json"):
+            return containers if task.node_id in path else []
+        return [] if path.endswith("/engine/networks") else request(client, method, path, *args, **kwargs)
+
+    with mock.patch.object(Client, "request", with_containers):
+        assert not world.pyswarm(*command.split()).is_ok
+        repeated = world.pyswarm(*command.split())
+        assert (repeated.is_ok, "still has the container app_web.1.t" in repeated.output) == (False, True)
+        containers.clear()
+        assert world.pyswarm(*command.split()).is_ok
+
+
 def test_a_removal_says_why_a_task_does_not_end(world: World) -> None:
     (task,) = world.store.view.tasks.values()
     stuck = replace(task, status=task.status.with_error("no exit event", TaskCause.STEP_HANGS))
