@@ -365,7 +365,8 @@ class Client:
             return NoAnswer(f"the pyswarm daemon at {self.host} did not answer within {self._timeout_s:g} seconds")
         return NoDaemon(
             f"Cannot connect to the pyswarm daemon at {self.host}. Is it running? "
-            "Start it with: systemctl start pyswarmd (or: pyswarmd)"
+            "Start it with: systemctl start pyswarmd (or: pyswarmd). "
+            "For a swarm on other hosts, name a manager with -H ssh://USER@HOST"
         )
 
     def stream(self, path: str, query: dict[str, str] | list[tuple[str, str]]) -> HttpReply:

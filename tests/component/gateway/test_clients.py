@@ -408,7 +408,8 @@ async def test_a_missing_daemon_and_a_wrong_host_are_explained(rig: Rig) -> None
     assert code == 1
     assert error == (
         f"Cannot connect to the pyswarm daemon at {host}. Is it running? "
-        "Start it with: systemctl start pyswarmd (or: pyswarmd)\n"
+        "Start it with: systemctl start pyswarmd (or: pyswarmd). "
+        "For a swarm on other hosts, name a manager with -H ssh://USER@HOST\n"
     )
     code, _, error = await run("pyswarm", "-H", "ftp://127.0.0.1:5", "node", "ls")
     assert (code, error.startswith("Error: invalid host ftp://127.0.0.1:5: it must be unix://")) == (1, True)
