@@ -108,7 +108,8 @@ class TaskStatus(Object, frozen=True):
     running_since: datetime | None = None
     ended_at: datetime | None = None
     #: Whether the container ran and was then found unhealthy, or disconnected from one of its networks. This is
-    #: final: it gets no more traffic, and has to end.
+    #: final: it gets no more traffic, and has to end. The field is also set from the end of the container's
+    #: process until the engine reports that end, with the cause ``EXIT_UNREPORTED``.
     unhealthy: bool = False
     #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
     image_port: int = 0

@@ -12,6 +12,7 @@ from support.managers import Seat, TestCluster, running_cluster
 from support.store import LocalProposer, local_store
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.types import (
     ClusterEvent,
@@ -144,6 +145,24 @@ async def test_changes_of_a_tasks_state_are_events_for_those_who_ask(rig: Rig) -
     assert all(event.labels == labels for event in found)
     later = rig.feed.watch(1, with_tasks=True)
     assert (await anext(later))[1:] == found
+
+
+@pytest.mark.parametrize("cause", [TaskCause.EXIT_UNREPORTED, TaskCause.DISCONNECTED])
+async def test_only_a_health_check_makes_the_event_of_an_unhealthy_task(rig: Rig, cause: TaskCause) -> None:
+    def report(status: TaskStatus) -> Any:
+        return lambda tx: tx.update(replace(tx.view.tasks.find("t0"), status=status))
+
+    watching = rig.feed.watch(0, with_tasks=True)
+    await anext(watching)
+    await rig.change(
+        _task(0),
+        report(TaskStatus(state=TaskState.RUNNING)),
+        report(TaskStatus(state=TaskState.RUNNING, unhealthy=True).with_error("no traffic", cause)),
+        report(TaskStatus(state=TaskState.FAILED)),
+    )
+    found = await anext(watching)
+    assert [event.attributes.get("state.new") for event in found] == ["new", "running", "failed"]
+    assert not any("unhealthy" in short(event) for event in found)
 
 
 def _task(number: int) -> Any:
