@@ -31,6 +31,10 @@ class OutsideObserver:
         self.longest_silence_s = max([self.longest_silence_s, *(now_s - s for s in self._silent_since_s.values())])
         return self._overdue(now_s)
 
+    def forget_silences(self) -> None:
+        """Counts the silence of each service anew."""
+        self._silent_since_s.clear()
+
     def heard(self, errors: Sequence[str], now_s: float) -> None:
         """Notes a verdict, by the titles of its errors. The swarm is called healthy if there are none."""
         self.verdicts += 1

@@ -23,6 +23,8 @@ from support.simulated.world import simulated_swarm
 
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 _DATABASE_STOP_S = 3.0
+#: After these steps the store no longer says since when a service is down, so the status counts that time anew.
+_STEPS_BACK_IN_TIME = ("restore_swarm", "set_clock_behind", "correct_clock")
 
 
 class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps):
@@ -48,6 +50,8 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         """
         self._rng = random.Random(seed)
         self.log.append(f"--- {step} at {self.world.loop.time():.0f} s")
+        if step in _STEPS_BACK_IN_TIME:
+            self._observer.forget_silences()
         try:
             getattr(self, step)()
         except Impossible:
