@@ -243,7 +243,7 @@ def _failure_of(backup: Any) -> str:
     """Returns why a backup operation has failed, or an empty text if it is running or has completed."""
     if backup["State"] in ("running", "completed"):
         return ""
-    return str(backup["Error"]) or "it was cancelled"
+    return str(backup["Error"]) or "it was cancelled, or has given way to another operation on its volume"
 
 
 def _raise_if_failed(backup: Any) -> None:
