@@ -125,7 +125,8 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
         if copy.backup is None and (other := _member_without_copy(view, volume)) is not None:
             # The failover is refused until that other volume is given up.
             removal = removal_command(view, other)
-            what = f"give up {other.spec.name}, which has no copy, with {in_quotes(removal)} and then {what}"
+            lack = "no copy within reach" if Dataset(other).copies(view) else "no copy"
+            what = f"give up {other.spec.name}, which has {lack}, with {in_quotes(removal)} and then {what}"
         command = node_failover_command(view, volume)
         if not command and (move := _move_before_node_failover(view, volume)):
             what = f"bring its volumes together with {in_quotes(move)} and then {what}"
@@ -152,12 +153,13 @@ def later_epoch_command(view: View, volume: Volume) -> str:
 
 def _member_without_copy(view: View, volume: Volume) -> Volume | None:
     """Returns a volume that has to be on one node with this volume and was lost with the same node, and that needs
-    a standby or backup to fail over, but has none. None if there is no such volume, or if the node is not lost.
+    a standby or backup to fail over, but has none within reach. None if there is no such volume, or if the node is
+    not lost.
     """
     if not is_gone(view, volume.node_id):
         return None
     others = group_of(view, volume).beside_first
-    return next((other for other in others if _needs_copy(other) and not Dataset(other).copies(view)), None)
+    return next((other for other in others if _needs_copy(other) and newest_copy(view, other) is None), None)
 
 
 def _needs_copy(lost: Volume) -> bool:
