@@ -293,6 +293,8 @@ class Task(Object, frozen=True):
     may_lack_node: Annotated[bool, Since(10)] = False
     #: Whether the slot's old task has completed, or there was none. It is set only during an update.
     may_complete: Annotated[bool, Since(10)] = False
+    #: Since when the slot has waited for a node, if the task replaces a task that had no node.
+    needed_since: Annotated[datetime | None, Since(10)] = None
     #: For each mount with a known database's data on which the task's node has reported, by the mount's source:
     #: whether the data is on a file server.
     is_on_file_server: Annotated[dict[str, bool], Since(10)] = {}

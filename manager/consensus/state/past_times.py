@@ -20,9 +20,9 @@ T = TypeVar("T")
 #: code that sets a deadline has to deal with a wrong clock itself.
 PAST_FIELDS = frozenset({
     "at", "checked_at", "compared_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
-    "failing_since", "first_recorded_at", "found_at", "last_execution", "last_seen_at", "outdated_at",
-    "previous_dependencies_met", "recorded_at", "redated_at", "removed_at", "resolved_at", "restored_at",
-    "running_since", "seen_at", "since", "started_at", "unchanged_at", "updated_at", "verified_at",
+    "failing_since", "first_recorded_at", "found_at", "last_execution", "last_seen_at", "needed_since",
+    "outdated_at", "previous_dependencies_met", "recorded_at", "redated_at", "removed_at", "resolved_at",
+    "restored_at", "running_since", "seen_at", "since", "started_at", "unchanged_at", "updated_at", "verified_at",
 })  # fmt: skip
 #: Fields that are not searched, because they are large and have no timestamps.
 _SKIPPED = frozenset({"spec", "previous_spec", "description", "endpoint"})

@@ -182,13 +182,13 @@ def _lacking_since(view: View, newest: Task, in_slot: Sequence[Task]) -> datetim
     """Returns since when a replica has needed a ready task and has had none. ``in_slot`` is sorted by age."""
     if _has_run(newest):
         return _ready_until(view, newest)
-    since = newest.created_at
+    since = newest.needed_since or newest.created_at
     for task in reversed(in_slot):
         if task.status.state.ended and ended_at(task) + _STEP_TIME < since:
             break  # In between the replica needed no task, as when its service was stopped.
         if _has_run(task):
             return _ready_until(view, task)
-        since = min(since, task.created_at)
+        since = min(since, task.needed_since or task.created_at)
     return since
 
 

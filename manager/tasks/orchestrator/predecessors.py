@@ -7,6 +7,8 @@ old task may be deleted before the update asks. Pure.
   count, and neither do earlier attempts of the same version, or a failed run of what might have completed, or
   the retry of such a run that has just begun.
 - Outside an update, only the replacement of a task whose node has left may lack a node.
+- The new task is *needed since* the time at which the old task began to wait for a node. So an update does not
+  make a service that is down look as if it had only just begun to start.
 """
 
 from collections.abc import Sequence
@@ -25,9 +27,11 @@ _RECOVERED_AFTER_S = 60.0
 
 
 def with_facts_of_predecessor(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> Task:
-    """Returns a new task with ``may_lack_node`` and ``may_complete``. ``earlier`` are the other tasks of its slot,
-    the newest first.
+    """Returns a new task with ``may_lack_node``, ``may_complete`` and ``needed_since``. ``earlier`` are the other
+    tasks of its slot, the newest first.
     """
+    if earlier and _has_waited_until(earlier[0], task.status.timestamp):
+        task = replace(task, needed_since=earlier[0].needed_since or earlier[0].created_at)
     if not is_unfinished(service):
         return replace(task, may_lack_node=bool(earlier) and _has_lost_node(view, earlier[0]))
     if not earlier:
@@ -39,6 +43,11 @@ def with_facts_of_predecessor(view: View, service: Service, task: Task, earlier:
         may_lack_node=_has_same_chances(task, old) if old else earlier[0].may_lack_node,
         may_complete=earlier[0].may_complete if ran is None else _was_meant_to_end(ran, task.status.timestamp),
     )
+
+
+def _has_waited_until(task: Task, now: datetime) -> bool:
+    """Returns whether a task has found no node, and has been wanted until the transaction of the time ``now``."""
+    return task.lacks_node and (task.is_wanted or task.updated_at == now)
 
 
 def _has_lost_node(view: View, task: Task) -> bool:

@@ -23,8 +23,9 @@ from support.simulated.world import simulated_swarm
 
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 _DATABASE_STOP_S = 3.0
-#: After these steps the store no longer says since when a service is down, so the status counts that time anew.
-_STEPS_BACK_IN_TIME = ("restore_swarm", "set_clock_behind", "correct_clock")
+#: After these steps the status counts anew for how long a service has been down. Either the store no longer says
+#: that, or the step has stopped the project, perhaps too briefly for the observer to see.
+_STEPS_THAT_END_SILENCES = ("restore_swarm", "set_clock_behind", "correct_clock", "roll_back_data")
 
 
 class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps):
@@ -50,7 +51,7 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         """
         self._rng = random.Random(seed)
         self.log.append(f"--- {step} at {self.world.loop.time():.0f} s")
-        if step in _STEPS_BACK_IN_TIME:
+        if step in _STEPS_THAT_END_SILENCES:
             self._observer.forget_silences()
         try:
             getattr(self, step)()

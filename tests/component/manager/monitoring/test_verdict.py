@@ -57,6 +57,27 @@ def test_a_step_that_hangs_without_a_word_is_not_healthy(world: World, fault: st
     assert (status.is_ok, f"ERROR      {title}\n" in status.output) == (False, True), status.output
 
 
+@pytest.mark.parametrize("has_run", [False, True])
+@pytest.mark.parametrize("options", ["", "--update-order start-first"])
+def test_an_update_does_not_make_a_service_without_a_node_healthy(
+    world: World, options: str, has_run: bool
+) -> None:
+    create(
+        world,
+        "web",
+        f"{options} --constraint node.hostname==h1 web" if has_run else f"{options} --reserve-cpu 999 web",
+    )
+    world.wait(5)
+    if has_run:
+        run(world, "node update --availability drain h1")
+    world.wait(MAX_SILENCE_S)
+    for number in range(3):
+        run(world, f"service update -d --env-add ATTEMPT={number} web")
+        world.wait(2)
+        status = world.pyswarm("status")
+        assert (status.is_ok, "Service web" in status.output) == (False, True), status.output
+
+
 def test_updates_jobs_and_slow_starts_are_no_error(world: World) -> None:
     observer = watch_verdicts(world, is_calm=True)
     services = {
