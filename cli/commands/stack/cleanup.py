@@ -37,12 +37,19 @@ _ANSWER_TIMEOUT_S = 10.0
 
 
 class _Removed(NamedTuple):
-    """What a command has removed from a stack, and the IDs of the services that the swarm still has."""
+    """What a command has removed from a stack. ``services`` has the names of the services, by their IDs."""
 
     stack: str
-    service_names: Collection[str]
+    services: dict[str, str]
     network_ids: Collection[str]
-    remaining_service_ids: Collection[str]
+    #: The IDs of the swarm's services if none of the stack's is left, and otherwise None.
+    other_service_ids: Collection[str] | None
+
+    def includes(self, service_id: str) -> bool:
+        """Returns whether the command has to wait for a service's containers that have the stack's label."""
+        if self.other_service_ids is None:
+            return service_id in self.services
+        return service_id not in self.other_service_ids
 
 
 class _Leftover(NamedTuple):
@@ -55,7 +62,8 @@ class _Leftover(NamedTuple):
 @contextmanager
 def awaiting_cleanup(client: Client, stack: str) -> Iterator[list[str]]:
     """After the block, waits until the stack's hosts have no container, empty image volume or bridge of the
-    services and networks that the block has removed. A container that an earlier removal has left counts too.
+    services and networks that the block has removed. Once the stack has no service, a container that an earlier
+    removal has left counts too.
 
     Yields a list that then gets an error message for each container that stays. A bridge or volume that stays
     causes only a warning, as in Docker Compose, because others may use it. Only an admin's command waits for
@@ -65,10 +73,14 @@ def awaiting_cleanup(client: Client, stack: str) -> Iterator[list[str]]:
     services, network_ids = _services(client, stack), _network_ids(client, stack)
     errors: list[str] = []
     yield errors
-    # A container can have the stack's label from its image, so the services outside the stack count too.
-    remaining = {service["ID"] for service in client.listed("services")}
-    names = {name for service_id, name in services.items() if service_id not in remaining}
-    removed = _Removed(stack, names, network_ids - _network_ids(client, stack), remaining)
+    remaining = _services(client, stack)
+    removed = _Removed(
+        stack,
+        {service_id: name for service_id, name in services.items() if service_id not in remaining},
+        network_ids - _network_ids(client, stack),
+        # The container of a service outside the stack can have the stack's label from its image.
+        None if remaining else {service["ID"] for service in client.listed("services")},
+    )
     is_admin = swarm_if_admin(client) is not None
     for node in client.listed("nodes"):
         # Once the services are gone, as when the user repeats the command, nothing says which hosts they ran on.
@@ -98,7 +110,7 @@ def _wait_for_host(client: Client, node_id: str, removed: _Removed, *, is_admin:
     for _ in rounds(_POLL_S, math.inf):
         # The host removes volumes after their containers, so they are looked for in this order.
         found = _engine_leftovers(NodeEngine(client, node_id), removed) if is_admin else []
-        found += _volume_leftovers(client, node_id, removed)
+        found += _volume_leftovers(client, node_id, removed) if removed.services else []
         if len(found) < len(left):
             progressed_s = time.monotonic()
         left = found
@@ -113,13 +125,12 @@ def _engine_leftovers(engine: NodeEngine, removed: _Removed) -> list[_Leftover]:
     left = []
     of_stack = json.dumps({"label": [f"{STACK_LABEL}={removed.stack}"]})
     try:
-        for bridge in engine.get("/networks"):
+        for bridge in engine.get("/networks") if removed.network_ids else ():
             if cluster_network_of(bridge["Labels"] or {}) in removed.network_ids:
                 left.append(_Leftover(f"the network {bridge['Name']}, and removes it once no container uses it"))
         for container in engine.get("/containers/json", all="1", filters=of_stack):
             name, labels = container["Names"][0].lstrip("/"), container["Labels"]
-            is_of_removed = labels.get(SERVICE_ID_LABEL) not in removed.remaining_service_ids
-            if task_of_container(name, labels) and is_of_removed:
+            if task_of_container(name, labels) and removed.includes(labels.get(SERVICE_ID_LABEL, "")):
                 left.append(_Leftover(f"the container {name}, and keeps trying to remove it", is_container=True))
     except CliError:
         # A host that does not answer must not hold up the removal.
@@ -139,7 +150,7 @@ def _volume_leftovers(client: Client, node_id: str, removed: _Removed) -> list[_
     left = []
     for volume in volumes:
         mount = named_mount(volume["Name"], volume.get("Labels") or {})
-        is_of_removed = mount is not None and mount.service_name in removed.service_names
+        is_of_removed = mount is not None and mount.service_name in removed.services.values()
         if is_of_removed and "Settings" not in volume["Pyswarm"]:
             left.append(_Leftover(f"the volume {volume['Name']}, which no service uses"))
     return left

@@ -184,6 +184,23 @@ def test_a_repeated_removal_fails_until_the_container_is_gone(world: World, comm
         assert world.pyswarm(*command.split()).is_ok
 
 
+def test_the_removal_of_one_service_ignores_the_container_of_another(world: World) -> None:
+    world.write_project({"web": {"image": "app"}, "db": {"image": "app"}}, {})
+    assert world.pyswarm("compose", "up", "-d", "--pull", "never").is_ok
+    world.wait(30)
+    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: "app_old.1.t", SERVICE_ID_LABEL: "old"}
+    request = Client.request
+
+    def with_container(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
+        if path.endswith("/engine/containers/json"):
+            return [{"Names": ["/app_old.1.t"], "Labels": labels}]
+        return request(client, method, path, *args, **kwargs)
+
+    with mock.patch.object(Client, "request", with_container):
+        outcome = world.pyswarm("compose", "down", "web")
+    assert outcome.is_ok, outcome.output
+
+
 def test_a_removal_says_why_a_task_does_not_end(world: World) -> None:
     (task,) = world.store.view.tasks.values()
     stuck = replace(task, status=task.status.with_error("no exit event", TaskCause.STEP_HANGS))
