@@ -124,9 +124,11 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
             what += f" (which loses the writes since {copy.at:%Y-%m-%d %H:%M} UTC)"
         if copy.backup is None and (other := _member_without_copy(view, volume)) is not None:
             # The failover is refused until that other volume is given up.
-            removal = removal_command(view, other)
-            lack = "no copy within reach" if Dataset(other).copies(view) else "no copy"
-            what = f"give up {other.spec.name}, which has {lack}, with {in_quotes(removal)} and then {what}"
+            lost, removal = other.spec.name, in_quotes(removal_command(view, other))
+            if Dataset(other).copies(view):
+                what = f"bring back a host with a copy of {lost} or give {lost} up with {removal}, and then {what}"
+            else:
+                what = f"give up {lost}, which has no copy, with {removal} and then {what}"
         command = node_failover_command(view, volume)
         if not command and (move := _move_before_node_failover(view, volume)):
             what = f"bring its volumes together with {in_quotes(move)} and then {what}"
