@@ -30,7 +30,8 @@ def with_facts_of_predecessor(view: View, service: Service, task: Task, earlier:
     """Returns a new task with ``may_lack_node``, ``may_complete`` and ``needed_since``. ``earlier`` are the other
     tasks of its slot, the newest first.
     """
-    if earlier and _has_waited_until(earlier[0], task.status.timestamp):
+    is_served = any(other.is_serving for other in earlier)
+    if earlier and not is_served and _has_waited_until(earlier[0], task.status.timestamp):
         task = replace(task, needed_since=earlier[0].needed_since or earlier[0].created_at)
     if not is_unfinished(service):
         return replace(task, may_lack_node=bool(earlier) and _has_lost_node(view, earlier[0]))
