@@ -182,7 +182,9 @@ def test_a_volume_that_has_moved_out_stays(world: World, is_made_by_compose: boo
     run(world, "compose down")
     host.volumes[NAME].foreign_use = ForeignUse(compose_projects=(PROJECT,))
     world.wait(delay_s)
-    assert NAME not in run(world, "compose down -v")
+    # The simulated leader may notice the move meanwhile, and its log goes to the same output.
+    said = [line for line in run(world, "compose down -v").splitlines() if " source=volumes " not in line]
+    assert said == [f"Nothing found in stack: {PROJECT}"]
     assert NAME in host.volumes
 
 
