@@ -9,6 +9,7 @@ from inside some of this host's tasks (`overlay/dns/probe.py`).
 """
 
 import asyncio
+import itertools
 import os
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -84,6 +85,8 @@ class SelfCheck:
         self._check_other_parts = check_other_parts
         self._unreachable: set[str] = set()
         self._last_probes: tuple[ProbeResult, ...] = ()
+        self._probe_numbers = itertools.count(1)
+        self._last_probe_number = 0
         self._conflicts = HostNetwork()
         self._unloadable_ruleset = ""
 
@@ -100,11 +103,15 @@ class SelfCheck:
         state = self._state()
         if state is None:
             return ()
+        number = next(self._probe_numbers)
         reached = await self._hosts.probe(state)
         probed = [result for result in reached if result.transports]
         unreachable = {result.node_id for result in probed if not result.ok}
-        self._last_probes, self._conflicts = reached, await self._hosts.conflicts(state, unreachable)
-        self._report_probes(state, unreachable, len(probed))
+        conflicts = await self._hosts.conflicts(state, unreachable)
+        # A probe that waits for lost pings can end after a later probe, which has found the fault mended.
+        if number > self._last_probe_number:
+            self._last_probe_number, self._last_probes, self._conflicts = number, reached, conflicts
+            self._report_probes(state, unreachable, len(probed))
         self._unloadable_ruleset = await asyncio.to_thread(unloadable_ruleset, os.uname().release)
         return reached
 
