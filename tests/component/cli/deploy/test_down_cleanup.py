@@ -35,6 +35,12 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield world
 
 
+def listed_container(name: str, service_id: str) -> dict[str, Any]:
+    """Returns a task's container as an engine lists it."""
+    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: name, SERVICE_ID_LABEL: service_id}
+    return {"Names": [f"/{name}"], "Labels": labels}
+
+
 def down(world: World, *, lingers_s: float = math.inf, error: CliError | None = None) -> tuple[str, float]:
     """Runs ``compose down`` while the engine keeps the project's bridge for ``lingers_s``, or fails with
     ``error``. Returns the command's output and its duration in seconds.
@@ -116,7 +122,7 @@ def test_a_removal_ends_once_the_containers_and_empty_volumes_are_gone(
     world: World, command: str, container_s: float, volume_s: float
 ) -> None:
     service_id = world.store.view.services.find("app_web").id
-    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: "app_web.1.t", SERVICE_ID_LABEL: service_id}
+    container = listed_container("app_web.1.t", service_id)
     of_image = {STACK_LABEL: "app", IMAGE_VOLUME_LABEL: "/data"}
     empty = {"Name": "app_web-data.1.0000000a", "Labels": of_image, "Pyswarm": {}}
     written = {"Name": "app_web-data.1.0000000b", "Labels": of_image, "Pyswarm": {"Settings": {}}}
@@ -127,7 +133,7 @@ def test_a_removal_ends_once_the_containers_and_empty_volumes_are_gone(
         if path.endswith("/engine/networks"):
             return []
         if path.endswith("/engine/containers/json"):
-            return [{"Names": ["/app_web.1.t"], "Labels": labels}] if elapsed_s < container_s else []
+            return [container] if elapsed_s < container_s else []
         if path == "/pyswarm/volumes" and IMAGE_VOLUME_LABEL in str(args):
             return {"Volumes": [written, empty] if elapsed_s < volume_s else [written]}
         return request(client, method, path, *args, **kwargs)
@@ -145,12 +151,12 @@ def test_a_removal_ends_once_the_containers_and_empty_volumes_are_gone(
 )
 def test_a_removal_fails_if_a_container_stays(world: World, command: str) -> None:
     service_id = world.store.view.services.find("app_web").id
-    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: "app_web.1.t", SERVICE_ID_LABEL: service_id}
+    container = listed_container("app_web.1.t", service_id)
     request = Client.request
 
     def with_container(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
         if path.endswith("/engine/containers/json"):
-            return [{"Names": ["/app_web.1.t"], "Labels": labels}]
+            return [container]
         return [] if path.endswith("/engine/networks") else request(client, method, path, *args, **kwargs)
 
     with mock.patch.object(Client, "request", with_container):
@@ -163,13 +169,8 @@ def test_a_removal_fails_if_a_container_stays(world: World, command: str) -> Non
 @pytest.mark.parametrize("command", ["compose down", "compose down -v", "stack rm --detach=false app"])
 def test_a_repeated_removal_fails_until_the_container_is_gone(world: World, command: str) -> None:
     (task,) = world.store.view.tasks.values()
-    labels = {
-        OURS_LABEL: "",
-        TASK_ID_LABEL: "t",
-        TASK_NAME_LABEL: "app_web.1.t",
-        SERVICE_ID_LABEL: task.service_id,
-    }
-    request, containers = Client.request, [{"Names": ["/app_web.1.t"], "Labels": labels}]
+    container = listed_container("app_web.1.t", task.service_id)
+    request, containers = Client.request, [container]
 
     def with_containers(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
         if path.endswith("/engine/containers/json"):
@@ -188,12 +189,12 @@ def test_the_removal_of_one_service_ignores_the_container_of_another(world: Worl
     world.write_project({"web": {"image": "app"}, "db": {"image": "app"}}, {})
     assert world.pyswarm("compose", "up", "-d", "--pull", "never").is_ok
     world.wait(30)
-    labels = {OURS_LABEL: "", TASK_ID_LABEL: "t", TASK_NAME_LABEL: "app_old.1.t", SERVICE_ID_LABEL: "old"}
+    container = listed_container("app_old.1.t", "old")
     request = Client.request
 
     def with_container(client: Client, method: str, path: str, *args: Any, **kwargs: Any) -> Any:
         if path.endswith("/engine/containers/json"):
-            return [{"Names": ["/app_old.1.t"], "Labels": labels}]
+            return [container]
         return request(client, method, path, *args, **kwargs)
 
     with mock.patch.object(Client, "request", with_container):
