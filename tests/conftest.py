@@ -153,7 +153,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     tests_in = Counter(item.path for item in items)
 
     def rank(item: pytest.Item) -> tuple[int, bool, int, Path]:
-        tier = tiers.TIERS.index(tiers.tier_of(item.nodeid))
+        tier = tiers.rank_of(tiers.tier_of(item.nodeid))
         return tier, item.path.name not in EARLY_FILES, -tests_in[item.path], item.path
 
     items.sort(key=rank)

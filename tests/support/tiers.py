@@ -4,14 +4,19 @@ from collections import defaultdict
 
 import pytest
 
-#: The folders of ``tests``, those with the longest files first, so that no worker still has one when the others
-#: are done.
-TIERS = ("kernel", "chaos", "e2e", "sim", "integration", "component", "unit")
+#: The folders of ``tests`` that CI runs, those with the longest files first, so that no worker still has one when
+#: the others are done.
+TIERS = ("e2e", "sim", "integration", "component", "unit")
 
 
 def tier_of(nodeid: str) -> str:
     """Returns the tier of a test from its name, ``tests/<tier>/...``."""
     return nodeid.split("/")[1]
+
+
+def rank_of(tier: str) -> int:
+    """Returns a tier's place in a run. A folder that has only long tests comes first."""
+    return TIERS.index(tier) if tier in TIERS else -1
 
 
 class Times:
@@ -36,8 +41,7 @@ class Times:
             for file, took_s in sorted(self._file_took_s.items(), key=lambda each: -each[1])[: count or None]:
                 terminalreporter.write_line(f"{took_s:7.1f} s {file}")
         terminalreporter.section("what each tier took, one test after the other")
-        for tier in TIERS:
-            if tier in self._tests:
-                terminalreporter.write_line(
-                    f"{tier:12} {len(self._tests[tier]):5} tests {self._took_s[tier] / 60:7.1f} min"
-                )
+        for tier in sorted(self._tests, key=rank_of):
+            terminalreporter.write_line(
+                f"{tier:12} {len(self._tests[tier]):5} tests {self._took_s[tier] / 60:7.1f} min"
+            )
