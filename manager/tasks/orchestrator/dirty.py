@@ -3,33 +3,34 @@
 from msgspec.structs import replace
 
 from pyswarm.common.services.meaning import means_same
+from pyswarm.common.services.service_versions import ServiceVersion
 from pyswarm.common.types import Node, Service, Task
 from pyswarm.manager.tasks.scheduler import constraints
 
 
-def has_other_build(service: Service, task: Task) -> bool:
+def has_other_build(version: Service | ServiceVersion, task: Task) -> bool:
     """Returns whether the task was created for other image content than the content hash (``image_key``) in its
     service's spec stands for. Returns False if the service has no such hash.
 
     A task without a hash counts as different only once the service's image was rebuilt.
     """
-    extras = service.spec.pyswarm
+    extras = version.spec.pyswarm
     return extras.image_key not in ("", task.image_key) and (bool(task.image_key) or extras.image_rebuilt)
 
 
-def has_other_ports(service: Service, task: Task) -> bool:
+def has_other_ports(version: Service | ServiceVersion, task: Task) -> bool:
     """Returns whether the task's published ports differ from its service's, or it must join or leave the ingress
     network.
 
     The ingress network does not matter if the task's spec or the service's spec names a network, because the
     swarm's HTTPS proxy reaches the task there.
     """
-    endpoint = service.endpoint
-    on_ingress = not task.spec.networks and not service.spec.task_template.networks
+    endpoint = version.endpoint
+    on_ingress = not task.spec.networks and not version.spec.task_template.networks
     return task.ports != endpoint.ports or (on_ingress and task.mesh_network_id != endpoint.mesh_network_id)
 
 
-def is_clean(service: Service, task: Task, node: Node | None) -> bool:
+def is_clean(version: Service | ServiceVersion, task: Task, node: Node | None) -> bool:
     """Returns whether the task is up to date, so that an update need not replace it.
 
     The task's spec must be equivalent to the service's, with the same image content and the same published ports.
@@ -37,8 +38,8 @@ def is_clean(service: Service, task: Task, node: Node | None) -> bool:
     a newer pyswarm release stored constraints that this release cannot read. An ended task whose node was removed
     is up to date if constraints were dropped and none added.
     """
-    template = service.spec.task_template
-    if has_other_ports(service, task) or has_other_build(service, task):
+    template = version.spec.task_template
+    if has_other_ports(version, task) or has_other_build(version, task):
         return False
     # Tasks in the store share their service's spec, so usually this is the same object.
     if task.spec is template or task.spec == template or means_same(task.spec, template):
