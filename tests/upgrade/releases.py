@@ -54,6 +54,11 @@ class Release:
 
 
 #: The only release with which this one shares a swarm.
-PREVIOUS = Release("0.9", "5542d402", 9)
-#: The releases that tests install. Swarms of the older ones are upgraded through the previous release.
-RELEASES = {"0.5": Release("0.5", "0b206c9c", 5), "0.6": Release("0.6", "0a5c05cb", 6), PREVIOUS.version: PREVIOUS}
+PREVIOUS = Release("0.10", "a8691a2c", 10)
+#: The releases that tests install. Swarms of the older ones are upgraded through each later release from 0.9 on.
+RELEASES = {
+    "0.5": Release("0.5", "0b206c9c", 5),
+    "0.6": Release("0.6", "0a5c05cb", 6),
+    "0.9": Release("0.9", "5542d402", 9),
+    PREVIOUS.version: PREVIOUS,
+}
