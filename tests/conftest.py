@@ -26,7 +26,7 @@ from pyswarm.manager.consensus.state import Store
 
 sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "deploy")]
 
-from support import daemon_warnings, stock_client, tiers  # noqa: E402
+from support import daemon_warnings, seeds, stock_client, tiers  # noqa: E402
 from support.enough import FixtureTeardown  # noqa: E402
 from support.incidents import IncidentWatch  # noqa: E402
 from support.names import NOTES  # noqa: E402
@@ -116,6 +116,7 @@ def pytest_sessionstart() -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(tiers.Times())
     config.pluginmanager.register(daemon_warnings)
+    config.pluginmanager.register(seeds)
     only_unit_tests = all("tests/unit" in argument for argument in config.args)
     if not hasattr(config, "workerinput") and not only_unit_tests:  # workers inherit it
         stock_client.provide()

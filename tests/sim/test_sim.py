@@ -1,55 +1,54 @@
-"""Runs hundreds of seeds, and checks that the simulation notices errors."""
+"""Runs simulated clusters, and checks that the simulation notices errors."""
 
 import math
 import os
-import re
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from sim.linearizable import Operation, is_linearizable
+from sim.world import World
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).resolve().parents[2]
+#: How many lines of a failing seed's transcript are shown. The whole transcript goes to a file.
+_SHOWN_LINES = 60
 
 
-def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """Runs the command that people use.
-
-    Its priority is lower, as other workers have hosts that must keep time, but not so low that other programs on
-    the machine could keep it from ending.
-    """
-    return subprocess.run(
-        ["nice", "-n", "5", sys.executable, str(ROOT / "tests/sim/run.py"), *arguments],
-        cwd=ROOT,
-        env={**os.environ, "PYTHONHASHSEED": "0"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+def simulate(seed: int, folder: Path) -> Counter[str]:
+    """Runs a seed, and returns how often each kind of event has happened. Fails at a violation."""
+    report = World(seed).run()
+    if report.violations:
+        (path := folder / "transcript.txt").write_text("\n".join(report.transcript) + "\n")
+        lines = [f"seed {seed}: {report.violations[0]}", *report.transcript[-_SHOWN_LINES:], f"All lines: {path}"]
+        pytest.fail("\n".join(lines), pytrace=False)
+    return report.counts
 
 
-@pytest.mark.timeout(2400)
-@pytest.mark.parametrize("seeds", [50, pytest.param(500, marks=pytest.mark.long)])
-def test_simulated_clusters_lose_nothing(tmp_path: Path, seeds: int) -> None:
-    done = run("--seeds", str(seeds), "--quiet", "--folder", str(tmp_path))
-    assert done.returncode == 0, done.stdout[-20_000:] + done.stderr
-    assert f"{seeds} seeds from 1, 0 failed" in done.stdout
+@pytest.mark.timeout(900)  # also in a run of the mutants, which allows a test one minute
+def test_fifty_clusters_meet_the_rare_faults_and_lose_nothing(tmp_path: Path) -> None:
+    counts = sum((simulate(seed, tmp_path) for seed in range(1, 51)), Counter[str]())
     rare = ("put back disks refused", "folders emptied", "members replaced")
     for what in (*rare, "timeouts lengthened", "timeouts shortened"):
-        assert re.search(rf"\b[1-9]\d* {what}", done.stdout), f"never: {what}"
+        assert counts[what], f"never: {what}"
+
+
+@pytest.mark.seeds(new_for_s=300)
+def test_a_simulated_cluster_loses_nothing(tmp_path: Path, seed: int) -> None:
+    simulate(seed, tmp_path)
 
 
 @pytest.mark.long
-def test_the_same_seed_gives_the_same_run_in_any_process(tmp_path: Path) -> None:
-    alone = run("--seeds", "6", "--first", "7", "--jobs", "1", "--digests", "--quiet", "--folder", str(tmp_path))
-    shared = run("--seeds", "6", "--first", "7", "--jobs", "2", "--digests", "--quiet", "--folder", str(tmp_path))
-    found = [sorted(line for line in done.stdout.splitlines() if "digest" in line) for done in (alone, shared)]
-    assert len(set(found[0])) == 6
-    assert found[0] == found[1]
+def test_the_same_seed_gives_the_same_run_in_any_process() -> None:
+    digests = [World(seed).run().digest for seed in range(7, 13)]
+    program = "from sim.world import World; print([World(seed).run().digest for seed in range(12, 6, -1)])"
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[1]), "PYTHONHASHSEED": "random"}
+    output = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
+    assert len(set(digests)) == len(digests)
+    assert output.strip() == str(digests[::-1])
 
 
 def read(value: str | None, invoked_at: float, returned_at: float) -> Operation:

@@ -29,7 +29,6 @@ _TRANSCRIPT_LINES = 20_000
 class Report(msgspec.Struct):
     """The result of one seed."""
 
-    seed: int
     violations: list[str]
     transcript: list[str]
     counts: Counter[str]
@@ -80,15 +79,16 @@ class World:
     def run(self) -> Report:
         """Runs to the end, or to the first violation."""
         gc.disable()
+        logging = structlog.get_config()
         structlog.configure(processors=[self._logged], wrapper_class=structlog.make_filtering_bound_logger(20))
         try:
             self.loop.run(self._main())
         except Violation:
             self.note("the world ends here")
         finally:
-            structlog.reset_defaults()
+            structlog.configure(**logging)
             gc.enable()
-        return Report(self.seed, self.checks.violations, list(self._lines), self._counts(), self._digest())
+        return Report(self.checks.violations, list(self._lines), self._counts(), self._digest())
 
     def _logged(self, _logger: Any, method: str, event: MutableMapping[str, Any]) -> Any:
         text = event.pop("event")

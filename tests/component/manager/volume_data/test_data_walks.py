@@ -4,9 +4,7 @@ After each step, no task has run on empty or older data unless a command has ask
 any data exists unless a command has removed it by name. A failure prints all commands with their output.
 """
 
-import os
 from pathlib import Path
-from typing import Any
 
 import pytest
 from support.simulated.admin import Admin
@@ -42,40 +40,14 @@ pytestmark = pytest.mark.slow
 STEPS, OUTAGE_STEPS = 20, 12
 
 
-def seeds(quick: int, total: int) -> list[Any]:
-    """Returns ``total`` seeds, of which all but the first ``quick`` have the mark ``long``. If the variable
-    ``PYSWARM_WALK_SEEDS`` is ``FIRST:COUNT``, returns those seeds instead.
-    """
-    if given := os.environ.get("PYSWARM_WALK_SEEDS"):
-        first, count = map(int, given.split(":"))
-        return list(range(first, first + count))
-    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(quick, total))]
-
-
-def walk_through(folder: Path, seed: int) -> None:
-    with walking(folder, seed) as walk:
+@pytest.mark.seeds(quick=16, new_for_s=180)
+def test_no_data_is_lost(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed) as walk:
         for step in draw(seed, STEPS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(16, 16))
-def test_no_data_is_lost(tmp_path: Path, seed: int) -> None:
-    walk_through(tmp_path, seed)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "seed",
-    [
-        *(21, 23, 24, 30, 33, 56, 57, 86),  # each has found a fault
-        *range(100, 200),
-    ],
-)
-def test_no_data_is_lost_in_many_walks(tmp_path: Path, seed: int) -> None:
-    walk_through(tmp_path, seed)
-
-
-@pytest.mark.parametrize("seed", seeds(2, 40))
+@pytest.mark.seeds(quick=2, new_for_s=60)
 def test_no_data_is_lost_while_the_clock_jumps(tmp_path: Path, seed: int) -> None:
     jumps = {4: ("set_clock_ahead", "set_clock_behind")[seed % 2], 10: "correct_clock"}
     with walking(tmp_path, seed) as walk:
@@ -87,70 +59,70 @@ def test_no_data_is_lost_while_the_clock_jumps(tmp_path: Path, seed: int) -> Non
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(3, 64))
+@pytest.mark.seeds(quick=3, new_for_s=120)
 def test_no_data_is_lost_in_outages(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 if seed % 3 == 2 else 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, OUTAGE_WEIGHTS, OUTAGE_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(4, 90))
+@pytest.mark.seeds(quick=4, new_for_s=120)
 def test_no_data_is_lost_in_paths(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2, draws_paths=True) as walk:
         for step in draw(seed, STEPS, OUTAGE_WEIGHTS if seed % 4 == 3 else WEIGHTS, PATH_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(3, 60))
+@pytest.mark.seeds(quick=3, new_for_s=120)
 def test_no_data_is_lost_in_rollbacks(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, ROLLBACK_WEIGHTS, ROLLBACK_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(4, 72))
+@pytest.mark.seeds(quick=4, new_for_s=120)
 def test_plans_and_commands_agree_with_links_disks_and_late_answers(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=2, draws_paths=True, draws_layouts=True) as walk:
         for step in draw(seed, OUTAGE_STEPS, LAYOUT_WEIGHTS, LAYOUT_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(2, 32))
+@pytest.mark.seeds(quick=2, new_for_s=60)
 def test_no_data_is_lost_when_unsent_data_returns(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=2, draws_paths=seed % 3 != 0) as walk:
         for step in draw(seed, OUTAGE_STEPS, UNSENT_WEIGHTS, UNSENT_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(3, 60))
+@pytest.mark.seeds(quick=3, new_for_s=120)
 def test_no_data_is_lost_outside_compose(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed) as walk:
         for step in draw(seed, OUTAGE_STEPS, SERVICE_WEIGHTS, SERVICE_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(3, 60))
+@pytest.mark.seeds(quick=3, new_for_s=120)
 def test_no_data_is_lost_in_removals(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=2 if seed % 5 > 2 else 1, has_database=True) as walk:
         for step in draw(seed, OUTAGE_STEPS, REMOVAL_WEIGHTS, REMOVAL_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(1, 30))
+@pytest.mark.seeds(quick=1, new_for_s=60)
 def test_no_data_is_lost_in_repeated_failovers(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, REPEATED_WEIGHTS, REPEATED_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(3, 60))
+@pytest.mark.seeds(quick=3, new_for_s=120)
 def test_no_data_is_lost_when_removals_are_undone(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, UNDO_WEIGHTS, UNDO_CHAINS):
             walk.take(*step)
 
 
-@pytest.mark.parametrize("seed", seeds(2, 42))
+@pytest.mark.seeds(quick=2, new_for_s=60)
 def test_the_remedies_of_the_status_end_their_problems(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2, draws_paths=seed % 3 == 0) as walk:
         for step in draw(seed, OUTAGE_STEPS, REMEDY_WEIGHTS, REMEDY_CHAINS):
@@ -251,7 +223,7 @@ def test_a_restore_stays_the_newest_copy_when_its_host_joins_again(tmp_path: Pat
         assert [each.volumes["app_data"].data for each in world.hosts if each.volumes] == [(1,)]
 
 
-@pytest.mark.parametrize("seed", seeds(2, 40))
+@pytest.mark.seeds(quick=2, new_for_s=60)
 def test_fixed_addresses_follow_their_services(tmp_path: Path, seed: int) -> None:
     kind = (OUTAGE_WEIGHTS, OUTAGE_CHAINS) if seed % 2 else ()
     with walking(tmp_path, seed, has_fixed_addresses=True) as walk:

@@ -328,15 +328,19 @@ async def change_other_stack(rng: random.Random, crowded: StackWorld) -> str:
 
 
 async def test_other_stacks_make_no_difference_to_an_operator(tmp_path: Path) -> None:
-    await compare(tmp_path, range(8), range(2))
+    seen = await compare(tmp_path, range(8), range(2))
+    outcomes = (200, 201, 204, 400, 403, 404, 409, "taken", "deployed", "not deployed", "removed")
+    actions = ("stats", "events", "exec", "backup", "restore", "verify", "cancel", "operations", "backups")
+    assert all(seen[each] for each in (*outcomes, *actions)), seen
 
 
-@pytest.mark.long
-async def test_nor_do_they_in_many_more_runs(tmp_path: Path) -> None:
-    await compare(tmp_path, range(8, 43), range(2, 17))
+@pytest.mark.seeds(new_for_s=60)
+async def test_nor_do_they_with_other_requests(tmp_path: Path, seed: int) -> None:
+    await compare(tmp_path, range(seed, seed + 2), range(seed, seed + 1))
 
 
-async def compare(tmp_path: Path, seeds: range, volume_seeds: range) -> None:
+async def compare(tmp_path: Path, seeds: range, volume_seeds: range) -> Counter[object]:
+    """Compares two swarms under the requests of each seed, and returns how often each outcome was seen."""
     seen: Counter[object] = Counter()
     async with stack_world(tmp_path / "a") as alone, stack_world(tmp_path / "b") as crowded:
         hosts = {world: await add_volume_hosts(world) for world in (alone, crowded)}
@@ -344,9 +348,7 @@ async def compare(tmp_path: Path, seeds: range, volume_seeds: range) -> None:
             await Run(seed, hosts, seen).compare()
         for seed in volume_seeds:
             await VolumeRun(seed, hosts, seen).compare()
-    outcomes = (200, 201, 204, 400, 403, 404, 409, "taken", "deployed", "not deployed", "removed")
-    actions = ("stats", "events", "exec", "backup", "restore", "verify", "cancel", "operations", "backups")
-    assert all(seen[each] for each in (*outcomes, *actions)), seen
+    return seen
 
 
 class Run:

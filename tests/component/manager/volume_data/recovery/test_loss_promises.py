@@ -10,12 +10,8 @@ from support.simulated.loss import losing
 
 pytestmark = pytest.mark.slow
 
-_QUICK = 8
 
-
-@pytest.mark.parametrize(
-    "seed", [*range(_QUICK), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(_QUICK, 26))]
-)
+@pytest.mark.seeds(quick=8, new_for_s=60)
 def test_the_plan_comes_true(tmp_path: Path, seed: int) -> None:
     with losing(tmp_path, seed) as loss:
         loss.deploy()
@@ -27,9 +23,7 @@ def test_the_plan_comes_true(tmp_path: Path, seed: int) -> None:
             loss.bring_back()
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 40))]
-)
+@pytest.mark.seeds(quick=4, new_for_s=60)
 def test_each_remedy_helps(tmp_path: Path, seed: int) -> None:
     with losing(tmp_path, seed) as loss:
         loss.deploy()
