@@ -1,3 +1,3 @@
 """The release this code belongs to. ``pyproject.toml`` takes it from here."""
 
-VERSION = "0.10.0"
+VERSION = "0.11.0"

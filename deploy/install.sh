@@ -20,7 +20,7 @@ readonly CERTS=/var/lib/pyswarm/certs
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 readonly APT_LOCK_TIMEOUT_S=600 # a new host often installs its updates meanwhile
 # The oldest release with which this one shares a swarm, as in common/compatibility/previous_release.py.
-readonly PREVIOUS_RELEASE=0.9 PREVIOUS_COMMIT=5542d402 PREVIOUS_FORMAT=9
+readonly PREVIOUS_RELEASE=0.10 PREVIOUS_COMMIT=a8691a2c PREVIOUS_FORMAT=10
 # Shell, the folder where it looks for completions, and the file's name there.
 readonly COMPLETIONS=(
   'bash /usr/local/share/bash-completion/completions pyswarm'

@@ -27,7 +27,7 @@ from pyswarm.common.types import Object, Since
 T = TypeVar("T", bound=Object)
 
 #: The newest format that this release reads.
-NEWEST_FORMAT = 10
+NEWEST_FORMAT = 11
 
 #: Begins an encoded spec that names its format. MessagePack never uses this byte, so a reader that does not know
 #: the mark fails.

@@ -1,18 +1,17 @@
-"""All that a swarm needs while some of its hosts still run the previous release, 0.9. Pure.
+"""All that a swarm needs while some of its hosts still run the previous release, 0.10. Pure.
 
 A swarm has hosts of at most two releases: this release and the previous release. A host of an older release is
 refused, and has to be upgraded to the previous release first.
 
 Whatever this release adds passes one gate, the format ``NEW_FORMAT``:
 
-- A new stored field is marked with ``Since(10)``. The store refuses a value in it until all managers are upgraded.
+- A new stored field is marked with ``Since(11)``. The store refuses a value in it until all managers are upgraded.
   Code that fills in the field without a user's request first asks ``Store.can_store(NEW_FORMAT)``.
 - A new behaviour of agents is asked only of a node for which ``runs_this_release`` returns True.
 
 The next release deletes these marks and questions. See docs/design/raft.md, "Managers of two releases".
 It also deletes ``overlay/etcd/previous_values.py``, which reads what a leader of the previous release writes;
 ``overlay/dns/previous_sockets.py`` and the firewall's ``_PREVIOUS_OPENINGS``, which clear up after its resolver;
-``daemon/membership/older_managers.py``, as every later manager says its format in ``RootReply.reads``;
 the job ``VERIFY_BACKUP`` in ``proto/jobs.py``, which only such a leader orders; and the fields that only that
 release reads: ``keeps_groups``, ``keeps_any_spelling``, ``needs_upgrade`` and ``reports_pause``.
 """
@@ -29,12 +28,12 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import NodeDescription
 
 #: The previous release, and the commit from which it is installed.
-VERSION: Final = "0.9"
-COMMIT: Final = "5542d402"
+VERSION: Final = "0.10"
+COMMIT: Final = "a8691a2c"
 #: The format of the previous release. Every host reads this format, so it may always be stored and sent.
-FORMAT: Final = 9
+FORMAT: Final = 10
 #: The format of whatever the previous release does not know.
-NEW_FORMAT: Final = 10
+NEW_FORMAT: Final = 11
 #: Today's names of the daemon's settings, by the former names that only the previous release still accepts.
 RENAMED_SETTINGS: Final = {"engine-patience": "engine-timeout"}
 #: The path at which a joining host of the previous release asks for its certificate if it has a data-path address.

@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
-from pyswarm.common.compatibility.previous_release import runs_this_release
 from pyswarm.common.types import NodeDescription, PluginDescription, TaskSpec
 from pyswarm.common.types.container import BindOptions, HostOptions, Mount, TmpfsOptions, VolumeOptions
 
@@ -154,8 +153,7 @@ def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
     if api and (found := too_old(needs, (int(api[1]), int(api[2])), engine.engine_version)):
         return found
     reported = {plugin.name for plugin in engine.plugins if plugin.type == PLUGIN_TYPE}
-    # An agent of the previous release rejects a task whose memory limit the engine has dropped.
-    is_lenient = _LACKS_MEMORY_CGROUP.name in reported and runs_this_release(description)
+    is_lenient = _LACKS_MEMORY_CGROUP.name in reported
     for option in needs.options:
         if _LACKS_PREFIX + option in reported and not (is_lenient and option in MEMORY_OPTIONS):
             return unsupported_message([option])

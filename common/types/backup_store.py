@@ -4,9 +4,8 @@ the signed permissions that let a node use a repository.
 
 import enum
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since
+from pyswarm.common.types.base import EPOCH, Object
 
 
 class S3Credentials(Object, frozen=True):
@@ -37,7 +36,7 @@ class BackupStores(Object, frozen=True):
     #: The first store is the default.
     stores: tuple[BackupStore, ...] = ()
     #: Whether the managers have recorded that they gave the recovery key to a user.
-    was_key_shown: Annotated[bool, Since(10)] = False
+    was_key_shown: bool = False
 
     @property
     def is_key_known(self) -> bool:

@@ -33,7 +33,7 @@ class Object(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name, omit
 
     ``msgspec.msgpack`` encodes them for the Raft log and its snapshots, and ``msgspec.json`` gives Docker's JSON.
     The previous release would drop unknown fields when decoding, so a new field is annotated with the format that
-    introduced it, as in ``Annotated[int, Since(10)]``.
+    introduced it, as in ``Annotated[int, Since(11)]``.
     """
 
 

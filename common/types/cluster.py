@@ -65,7 +65,7 @@ class ClusterExtras(Object, frozen=True):
     #: The interval at which the leader checks the services' tags for newer images; 0 for no checks.
     image_check_every_s: int = 0
     #: For how long hosts keep the logs of tasks whose containers they have removed; 0 for no saved logs.
-    saved_logs_s: Annotated[int, Since(10)] = DEFAULT_SAVED_LOGS_S
+    saved_logs_s: int = DEFAULT_SAVED_LOGS_S
 
 
 class RaftSettings(Object, frozen=True):
@@ -170,7 +170,7 @@ class Cluster(Object, frozen=True):
     registries: tuple[RegistryLogin, ...] = ()
     #: The newest format that every manager was seen to read, or 0 before a leader has recorded one. Storing it
     #: raises the store's format, so that a manager that is down later blocks no change.
-    manager_format: Annotated[int, Since(10, when=lambda number: number >= 10)] = 0
+    manager_format: Annotated[int, Since(11, when=lambda number: number >= 11)] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: BackupStores = BackupStores()
     #: The keys with which the managers get certificates for domains; empty until a domain needs them.

@@ -4,10 +4,9 @@ running at once. A stack has all of these too, and counts as a project here.
 
 import enum
 from datetime import datetime, timedelta
-from typing import Annotated
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.files import ConfigSpec, SecretSpec
 from pyswarm.common.types.network import NetworkSpec
 from pyswarm.common.types.service import ServiceSpec
@@ -74,7 +73,7 @@ class DeploymentNote(Object, frozen=True):
     #: Whether the rollback restores the data too.
     with_data: bool = False
     #: Whether pyswarm's client has deployed files, and so has applied the keys that Docker's client ignores.
-    is_from_files: Annotated[bool, Since(10)] = False
+    is_from_files: bool = False
 
 
 class Deployment(Object, frozen=True):
@@ -99,9 +98,9 @@ class Deployment(Object, frozen=True):
     shown_notices: tuple[str, ...] = ()
     #: Whether the leader has recorded the deployment from its store, as its client has announced none. Such a
     #: client takes no lock, and makes no backup first.
-    is_observed: Annotated[bool, Since(10)] = False
+    is_observed: bool = False
     #: The services without a job's mode that had run to their end when the next deployment began.
-    ended: Annotated[tuple[str, ...], Since(10)] = ()
+    ended: tuple[str, ...] = ()
 
 
 class DeploymentFile(Object, frozen=True):

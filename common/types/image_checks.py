@@ -1,9 +1,8 @@
 """What registries have said about the tags of services, and the lists of newer images that follow from that."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 
 #: How long a node waits for a registry's answer about a tag. An engine would give up by itself after 15 s, with an
 #: error that only its words tell from a refusal.
@@ -42,8 +41,8 @@ class TagRecord(Object, frozen=True):
     #: How many requests to the registry in a row, up to the last for this tag, have met its rate limit.
     rate_limits: int = 0
     #: How many checks of this tag in a row have failed, and whether the last was refused for its credentials.
-    failed_checks: Annotated[int, Since(10)] = 0
-    is_refused: Annotated[bool, Since(10)] = False
+    failed_checks: int = 0
+    is_refused: bool = False
 
 
 class NewerImage(Object, frozen=True, kw_only=True, omit_defaults=False):

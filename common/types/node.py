@@ -4,12 +4,11 @@ from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv4Network
-from typing import Annotated
 
 import msgspec
 
 from pyswarm.common.causes import Caused, NodeCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.failures import Failure
 from pyswarm.common.types.network import network_of
 
@@ -122,7 +121,7 @@ class EngineDescription(Object, frozen=True):
     #: Whether the engine's containers keep running while the engine is stopped.
     live_restore: bool = False
     #: Whether the engine has the firewall backend nftables, with which it cannot return to Docker Swarm.
-    has_nftables: Annotated[bool, Since(10)] = False
+    has_nftables: bool = False
 
 
 class HostRoute(Object, frozen=True):

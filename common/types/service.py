@@ -2,12 +2,11 @@
 
 from datetime import datetime
 from enum import Enum
-from typing import Annotated
 
 import msgspec
 
 from pyswarm.common.causes import NO_FACTS, UpdateCause, UpdateFacts
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.container import ContainerSpec, Driver, HostOptions
 from pyswarm.common.types.domain import Domain, DomainOptions, DomainTarget
 from pyswarm.common.types.node import Platform, Resources
@@ -309,8 +308,7 @@ class ServiceSpec(Object, frozen=True):
     """
 
     name: str = ""
-    #: The previous release would ignore the label for canaries, and update all replicas.
-    labels: Annotated[dict[str, str], Since(10, when=lambda labels: CANARY_LABEL in labels)] = {}
+    labels: dict[str, str] = {}
     task_template: TaskSpec = TaskSpec()
     mode: ServiceMode = ServiceMode()
     update_config: UpdateConfig | None = None
@@ -413,7 +411,7 @@ class RegistryAuth(Object, frozen=True):
 
     value: str = ""
     #: The swarm's login, which a node tries if the registry refuses ``value``. It is set only in orders to nodes.
-    fallback: Annotated[str, Since(10)] = ""
+    fallback: str = ""
 
     def __repr__(self) -> str:
         return "RegistryAuth(...)"
@@ -495,7 +493,7 @@ class Service(Object, frozen=True):
     recovery: ServiceRecovery | None = None
     move_in: TakeoverStage = TakeoverStage.NONE
     #: Set from the beginning of an update with canaries until it is promoted or rolled back.
-    canaries: Annotated[Canaries | None, Since(10)] = None
+    canaries: Canaries | None = None
 
     @property
     def awaits_promotion(self) -> bool:

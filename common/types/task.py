@@ -2,13 +2,13 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, TaskCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import Domain, DomainTarget
 from pyswarm.common.types.node import GenericResource
@@ -125,7 +125,7 @@ class TaskStatus(Object, frozen=True):
     #: What the message and the error say.
     causes: tuple[TaskCause, ...] = msgspec.field(default=(), name="NotedCauses")
     #: The digests that its container's image has in its registry. Reported only if the spec names no digest.
-    image_digests: Annotated[tuple[str, ...], Since(10)] = ()
+    image_digests: tuple[str, ...] = ()
 
     def with_message(self, message: str, *causes: TaskCause) -> "TaskStatus":
         """Returns the status with another message, and with that message's causes."""
@@ -290,14 +290,14 @@ class Task(Object, frozen=True):
     #: What ``stop_reason`` says.
     stop_cause: DecisionCause | None = msgspec.field(default=None, name="NotedStopCause")
     #: Whether an update goes on while no node can take the task, because the slot's old task is no better off.
-    may_lack_node: Annotated[bool, Since(10)] = False
+    may_lack_node: bool = False
     #: Whether the slot's old task has completed, or there was none. It is set only during an update.
-    may_complete: Annotated[bool, Since(10)] = False
+    may_complete: bool = False
     #: Since when the slot has waited for a node, if the task replaces a task that had no node.
-    needed_since: Annotated[datetime | None, Since(10)] = None
+    needed_since: datetime | None = None
     #: For each mount with a known database's data on which the task's node has reported, by the mount's source:
     #: whether the data is on a file server.
-    is_on_file_server: Annotated[dict[str, bool], Since(10)] = {}
+    is_on_file_server: dict[str, bool] = {}
 
     def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
         """Returns the task with another stop reason, and with that reason's cause."""

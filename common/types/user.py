@@ -1,9 +1,8 @@
 """People and programs that may use the API over TCP, each with a certificate of its own."""
 
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since
+from pyswarm.common.types.base import EPOCH, Object
 
 #: From the least rights to the most. Operators change, for example, services, networks, secrets and configs.
 #: Admins change everything.
@@ -32,8 +31,8 @@ class User(Object, frozen=True):
     domains: tuple[str, ...] = ()
     #: For a user with ``stacks``: the names of the secrets and configs from outside these stacks that the user may
     #: give to services.
-    secrets: Annotated[tuple[str, ...], Since(10)] = ()
-    configs: Annotated[tuple[str, ...], Since(10)] = ()
+    secrets: tuple[str, ...] = ()
+    configs: tuple[str, ...] = ()
 
 
 class UserCertificate(Object, frozen=True):

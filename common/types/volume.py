@@ -4,9 +4,8 @@ import enum
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.base import EPOCH, Object, Version
 from pyswarm.common.types.copies import CopyState, MovedAway, Predecessor, Provenance, SetAside
 from pyswarm.common.types.large_data import PendingLargeData
 from pyswarm.common.types.replication import Replication, StandbyStatus
@@ -270,10 +269,10 @@ class Volume(Object, frozen=True):
     #: For a path in a restored swarm whose host has joined again: when it was recorded for the host's former node.
     first_recorded_at: datetime | None = None
     #: For a known database's anonymous volume: whether its service was removed, so that it goes into the trash.
-    is_discarded: Annotated[bool, Since(10)] = False
+    is_discarded: bool = False
     #: For a known database's path: why it can be neither backed up nor moved, as a phrase that follows "it". The
     #: record then only keeps the database on its node.
-    left_out: Annotated[str, Since(10)] = ""
+    left_out: str = ""
 
     @property
     def is_on_drbd(self) -> bool:

@@ -4,7 +4,7 @@
   attempt.
 - Only the root certificate whose digest is in the token is trusted, and roots that have provably replaced it.
 - The token is sent only over a connection that was verified against these roots.
-- A swarm with a manager older than the previous release is refused (``older_managers``).
+- A manager that is older than the previous release is refused before it gets the token.
 - The node's private key is created on this host, and never leaves it.
 - Without ``--advertise-addr``, a host with several addresses usually advertises the address from which it reaches
   the managers. ``daemon.addresses.leading_to_managers`` has the exceptions, such as NAT.
@@ -15,8 +15,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility import previous_release
-from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.nodes.control import JoinOptions
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of, token_digest
@@ -29,7 +30,6 @@ from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.addresses import DEFAULT_PORT, addrs_for_joining, choose_manager_addrs, host_addresses
 from pyswarm.daemon.certificates.join_port import JoinPort, join_endpoint, trusted_roots
-from pyswarm.daemon.membership.older_managers import refuse_older_managers
 from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.overlay.api import own_addrs
 
@@ -118,13 +118,16 @@ async def join_cluster(
                 f"the manager at {join_port.shown} belongs to another cluster than this token, or its root "
                 "certificate was replaced since (the root certificate does not match the token's digest)"
             )
+        if root.reads < previous_release.FORMAT:
+            raise FailedPrecondition(
+                f"the manager at {join_port.shown} runs a pyswarm older than {previous_release.VERSION}: upgrade "
+                "the swarm first. This release's 'pyswarm swarm upgrade' prints the commands for that",
+                ErrorCause.RELEASE_TOO_OLD,
+            )
         check_data_path_port(root.data_path_port)
         trusted = trusted_roots(root, known)
         reply = await join_port.ask(CERTIFICATE_PATH, request, CertificateReply, trusted, root.cluster_id)
         identity = TLSIdentity(reply.root_ca_pem.encode(), reply.certificate_pem.encode(), key_pem)
-        if root.reads < previous_release.FORMAT:
-            addrs = {manager_endpoint(join_port.shown), *(manager.addr for manager in reply.managers)}
-            await refuse_older_managers(identity, addrs)
         return JoinResult(reply, identity)
 
     return await _ask_managers_in_turn(remote_addrs, ask_for_certificate)

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from pyswarm.common.backupstores import swarm_backups
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url, parse_credentials, parse_s3_url
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InUse, InvalidArgument, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.log import get_logger
@@ -68,7 +67,7 @@ class BackupStoreControl(ControlHandlers):
         """
         await self._raft.read_barrier()
         key = recovery_key_of(self._store.view)
-        if not stores_of(self._store.view).was_key_shown and self._store.can_store(previous_release.NEW_FORMAT):
+        if not stores_of(self._store.view).was_key_shown:
             try:
                 await self._store.update(
                     lambda tx: self._set_stores(tx, stores_of(tx.view).stores), reason="show recovery key"
@@ -86,11 +85,11 @@ class BackupStoreControl(ControlHandlers):
         return pb.RecoveryKey(key=known.recovery_key if known.is_key_known else "")
 
     def _set_stores(self, tx: Transaction, stores: tuple[BackupStore, ...]) -> None:
-        """Sets the swarm's backup stores, and records that the recovery key was shown if the swarm can store that.
-        A swarm that gets or had a store has shown the key.
+        """Sets the swarm's backup stores, and records that the recovery key was shown. A swarm that gets or had a
+        store has shown the key.
         """
-        cluster, is_recorded = present_cluster(tx.view), self._store.can_store(previous_release.NEW_FORMAT)
-        changed = replace(cluster.backup_stores, stores=stores, was_key_shown=is_recorded)
+        cluster = present_cluster(tx.view)
+        changed = replace(cluster.backup_stores, stores=stores, was_key_shown=True)
         tx.update(replace(cluster, backup_stores=changed))
 
     @handles(calls.ADD_BACKUP_STORE)

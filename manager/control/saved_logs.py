@@ -6,7 +6,6 @@
   the stack that the node has recorded if the service is gone.
 """
 
-from pyswarm.common.compatibility.previous_release import runs_this_release
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import NotFound
 from pyswarm.common.security.origin import ORIGIN
@@ -15,6 +14,7 @@ from pyswarm.common.types import Task
 from pyswarm.common.types.saved_logs import SavedLog, SavedLogQuery
 from pyswarm.manager.access.users import callers_view, require_caller, sees
 from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.control.asked_nodes import has_reported
 from pyswarm.manager.nodes.logs.target import NO_LOGS, FoundLogs
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.proto import queries
@@ -33,7 +33,7 @@ async def find_saved(store: Store, broker: QueryBroker, request: pb.ReadLogsRequ
         query = SavedLogQuery(refs=(request.service_id,), since_s=since_s)
     else:
         return NO_LOGS
-    asked = (node.id for node in store.view.nodes.values() if runs_this_release(node.description))
+    asked = (node.id for node in store.view.nodes.values() if has_reported(node))
     answers = await broker.ask_all(queries.FIND_SAVED_LOGS, dict.fromkeys(asked, query))
     view = store.view
     user = require_caller(view, ORIGIN.get())

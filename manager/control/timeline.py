@@ -1,6 +1,5 @@
 """Answers the call that lists the timeline."""
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import NotFound
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -25,10 +24,9 @@ class TimelineControl(ControlHandlers):
     @handles(calls.LIST_TIMELINE)
     async def listed(self, request: pb.TimelineRequest, _context: HandlerContext) -> pb.ListReply:
         """Returns the lines that the caller may see, the oldest first. Raises NotFound for a name that neither the
-        swarm nor the timeline has, and FailedPrecondition while a manager runs the previous release.
+        swarm nor the timeline has.
         """
         await self._raft.read_barrier()
-        await self._store.require_readers(previous_release.NEW_FORMAT)
         view, now, slices = self._store.view, timestamp(self._clock.now()), Slices(self._clock)
         caller = require_caller(view, ORIGIN.get())
         present = _present_name(view_for(caller, view), request.name)

@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.databases import keeps_database
 from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
 from pyswarm.common.docker.recorded_paths import bound_path, innermost, source_of
@@ -89,10 +88,6 @@ class DatabaseKeeper(StoreLoop):
             self._has_discarded = True
 
     async def tick(self) -> None:
-        # A leader of the previous release would let the tasks leave their paths, and keep the outdated records.
-        if not self.store.can_store(NEW_FORMAT):
-            self._due = {task_id for task_id in self._due if task_id in self.store.view.tasks}
-            return
         if (self._retried or self._has_discarded) and self.clock.monotonic() >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
             await self._trash_discarded()

@@ -122,15 +122,15 @@ def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
 def test_an_older_host_is_refused_unchanged_also_if_its_daemon_no_longer_starts(
     machine: InstallHost, tmp_path: Path
 ) -> None:
-    older, new = (machine.take(wheel(tmp_path, release)) for release in ("0.8.0", "0.10.0"))
+    older, new = (machine.take(wheel(tmp_path, release)) for release in ("0.9.0", "0.11.0"))
     assert machine.run(SCRIPT, older).returncode == 0
     machine.run("rm", "/usr/bin/restic")
     machine.told()
     before = machine.changed()
     for _ in range(2):
         done = machine.run(SCRIPT, "--with-packages", "--upgrade", new)
-        assert (done.returncode, "runs pyswarm 0.8: upgrade the swarm to 0.9 first" in done.stderr) == (1, True)
-        assert "git checkout 5542d402 && deploy/install.sh --upgrade" in done.stderr
+        assert (done.returncode, "runs pyswarm 0.9: upgrade the swarm to 0.10 first" in done.stderr) == (1, True)
+        assert "git checkout a8691a2c && deploy/install.sh --upgrade" in done.stderr
         assert (machine.changed(), machine.told()) == (before, [])
         machine.run("sh", "-c", "echo exit 1 >/opt/pyswarm/current/bin/pyswarmd")  # as after an upgrade of Debian
 
@@ -138,7 +138,7 @@ def test_an_older_host_is_refused_unchanged_also_if_its_daemon_no_longer_starts(
 def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_or_setting(
     machine: InstallHost, tmp_path: Path
 ) -> None:
-    previous, new = (machine.take(wheel(tmp_path, release)) for release in ("0.9.0", "0.10.0"))
+    previous, new = (machine.take(wheel(tmp_path, release)) for release in ("0.10.0", "0.11.0"))
     assert machine.run(SCRIPT, previous).returncode == 0
 
     def report(*numbers: int) -> None:
@@ -153,30 +153,30 @@ def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_
         return done.stderr
 
     machine.put("/run/state", "active\n")
-    report(1, 5, 9, 10)
+    report(1, 5, 10, 11)
     assert "because h1 runs pyswarm 0.1, h5 runs pyswarm 0.5: upgrade the swarm" in refusal()
-    report(9, 10)
+    report(10, 11)
     machine.put("/etc/pyswarm/pyswarmd.toml", "engine-patience = 5\n")
     assert "now called engine-timeout" in refusal()
     machine.put("/etc/pyswarm/pyswarmd.toml", "# engine-patience = 5\nengine-timeout = 5\n")
-    for says in ("pyswarmd 0.10.0 is installed.", "pyswarmd 0.10.0 is installed already"):
+    for says in ("pyswarmd 0.11.0 is installed.", "pyswarmd 0.11.0 is installed already"):
         done = machine.run(SCRIPT, "--upgrade", new)
         assert (done.returncode, says in done.stderr) == (0, True), done.stderr
 
 
-@pytest.mark.parametrize(("managers", "stays"), [((), False), ((9, 9, 10), False), ((9, 10, 10), True)])
+@pytest.mark.parametrize(("managers", "stays"), [((), False), ((10, 10, 11), False), ((10, 11, 11), True)])
 def test_each_host_but_the_last_manager_goes_back_to_the_previous_release(
     machine: InstallHost, tmp_path: Path, managers: tuple[int, ...], stays: bool
 ) -> None:
-    previous, broken = (machine.take(wheel(tmp_path, release)) for release in ("0.9.0", "0.10.0-broken"))
+    previous, broken = (machine.take(wheel(tmp_path, release)) for release in ("0.10.0", "0.11.0-broken"))
     assert machine.run(SCRIPT, previous).returncode == 0
     machine.put("/run/state", "active\n")
     if managers:
         machine.put("/run/nodes", "".join(f"h|26.1.5|{json.dumps(engine_of(number))}\n" for number in managers))
     done = machine.run(SCRIPT, "--upgrade", broken)
-    says = "Release 0.9 was not put back" if stays else "the earlier one is back"
+    says = "Release 0.10 was not put back" if stays else "the earlier one is back"
     assert (done.returncode, says in done.stderr) == (1, True), done.stderr
-    assert ("0.10.0" in machine.run("pyswarmd", "--version").stdout) == stays
+    assert ("0.11.0" in machine.run("pyswarmd", "--version").stdout) == stays
     assert ("cannot check the releases" in done.stderr) == (not managers)
 
 

@@ -53,12 +53,4 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         HISTORY,
     ),
-    safeguard(
-        "history-awaits-upgrade",
-        "nothing is observed while a manager runs the previous release",
-        "DeploymentObserver.catch_up",
-        "not store.can_store(previous_release.NEW_FORMAT)",
-        "False",
-        HISTORY,
-    ),
 )

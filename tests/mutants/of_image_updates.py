@@ -37,14 +37,6 @@ MUTANTS: tuple[Mutant, ...] = (
         _RULES,
     ),
     safeguard(
-        "sidecar-rehearsed-on-an-older-host",
-        "a host that would start a sidecar's copy apart from its owner gets no such copy",
-        "_why_no_namespace",
-        "not previous_release.runs_this_release(node.description)",
-        "False",
-        f"{_REHEARSALS}::test_a_sidecar_is_rehearsed_in_the_network_namespace_of_its_owner",
-    ),
-    safeguard(
         "tag-checks-use-up-the-quota",
         "the swarm's checks take at most a quarter of Docker Hub's quota",
         "_free_at",

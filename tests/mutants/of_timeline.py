@@ -38,12 +38,4 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         _STORED,
     ),
-    safeguard(
-        "timeline-before-upgrade",
-        "the timeline refuses no change while a manager runs the previous release",
-        "Transaction.add_to_timeline",
-        "self.can_store(previous_release.NEW_FORMAT)",
-        "True",
-        "component/manager/cluster/test_formats.py",
-    ),
 )

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import Task, Version
@@ -55,11 +54,6 @@ class Machine:
         self.timeline = Timeline()
         self._recent: OrderedDict[str, TransactionOutcome] = OrderedDict()
         self._shared = SharedParts()
-
-    @property
-    def format(self) -> int:
-        """The lowest format that can hold the objects and the timeline."""
-        return max(self.view.format, previous_release.NEW_FORMAT if self.timeline.size_bytes else 0)
 
     def apply(self, index: int, command: bytes) -> tuple[bytes, tuple[Event, ...]]:
         """Applies one log entry. Returns the encoded outcome of each transaction, and an event for each change of
@@ -156,7 +150,7 @@ class Machine:
         index = self.view.applied
         # Empty tables are left out, because the previous release cannot read a snapshot that names a new kind.
         tables = {kind: table.copy() for kind, table in self.view.tables.items() if table}
-        recent, schema, notes = list(self._recent.items()), self.format, tuple(self.notes)
+        recent, schema, notes = list(self._recent.items()), self.view.format, tuple(self.notes)
         timeline = self.timeline.encoded()
 
         def serialise() -> bytes:

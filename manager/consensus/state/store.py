@@ -81,7 +81,7 @@ class Store:
         """The lowest format that can hold the current state. A manager's release of pyswarm must be able to read
         that format.
         """
-        return self._machine.format
+        return self._machine.view.format
 
     @property
     def log_format(self) -> int:

@@ -86,8 +86,6 @@ class Transaction:
         """The lowest format that can hold the objects that this transaction stores. A manager's release of pyswarm
         must be able to read that format to apply the transaction.
         """
-        if self.timeline_entries:
-            return previous_release.NEW_FORMAT
         staged = (obj for table in self._view.tables.values() for obj in table.staged.values())
         return max((format_of(obj) for obj in staged if obj is not None), default=previous_release.FORMAT)
 
@@ -149,11 +147,8 @@ class Transaction:
             table.stage(obj.id, None)
 
     def add_to_timeline(self, entry: TimelineEntry) -> None:
-        """Adds an entry to the timeline, or replaces the entry with its ID. Does nothing while a manager runs the
-        previous release.
-        """
-        if self.can_store(previous_release.NEW_FORMAT):
-            self.timeline_entries[entry.id] = entry
+        """Adds an entry to the timeline, or replaces the entry with its ID."""
+        self.timeline_entries[entry.id] = entry
 
     def record(self, request_id: str) -> TransactionRecord | None:
         """Returns the transaction's changes in the form in which the Raft log stores them, or None if it changes

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt, one_line
@@ -83,8 +82,7 @@ class ProjectHistory(ControlHandlers):
         if len(request.backups) > _MAX_BACKUPS:
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
         note, backups = _truncated(decoded(request.note, DeploymentNote)), _lines(request.backups, _MAX_BACKUPS)
-        is_upgraded = self._store.can_store(previous_release.NEW_FORMAT)
-        note = replace(note, is_from_files=request.is_from_files and is_upgraded)
+        note = replace(note, is_from_files=request.is_from_files)
         new = Deployment(id="", user=callers_name(self._store.view), token=request.token, note=note)
         snapshot = take_snapshot(self._store.view, request.name)
         if note.renamed:
@@ -94,8 +92,7 @@ class ProjectHistory(ControlHandlers):
 
         def build(tx: Transaction) -> None:
             records.begin(tx, snapshot, new, backups)
-            if is_upgraded:
-                record_ended(tx, request.name)
+            record_ended(tx, request.name)
 
         try:
             await update_with_files(self._store, snapshot, build)

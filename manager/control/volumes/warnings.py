@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.databases import (
     anonymous_database_paths,
     is_anonymous_on_disk,
@@ -67,7 +66,7 @@ class VolumeWarnings:
         if PROJECT_LABEL in service.spec.labels:
             return [*found, *volume_warnings(service, ()), *_image_volume_warnings(service, declared, written)]
         kept = _brought_paths(self._store.view, service)
-        if keeps_database(service.spec) and self._store.can_store(NEW_FORMAT):
+        if keeps_database(service.spec):
             kept |= anonymous_database_paths(service.spec.task_template.container_spec, declared)
         return found + volume_warnings(service, declared, kept)
 

@@ -9,7 +9,6 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, Containment
@@ -342,10 +341,6 @@ def _with_last_known(view: View, present: Mapping[str, T], earlier: Mapping[str,
 
 
 def _awaits_showing_key(store: Store) -> bool:
-    """Returns whether showing the recovery key would now turn on the encryption of the daily backups. It would not
-    while a manager runs the previous release, because the swarm cannot record it then.
-    """
+    """Returns whether showing the recovery key would now turn on the encryption of the daily backups."""
     cluster = store.view.cluster
-    if cluster is None or cluster.unlock_key or cluster.backup_stores.is_key_known:
-        return False
-    return store.can_store(previous_release.NEW_FORMAT)
+    return cluster is not None and not cluster.unlock_key and not cluster.backup_stores.is_key_known

@@ -1,6 +1,5 @@
 """Connects the timeline's decisions to the store and to the leader's status."""
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import Containment
@@ -39,8 +38,6 @@ class TimelineRecorder:
     async def record_problems(self, status: SwarmStatus) -> None:
         """Stores which problems have begun or ended. What cannot be stored is due again in the next round."""
         store, now_s = self._store, self._clock.monotonic()
-        if not store.can_store(previous_release.NEW_FORMAT):
-            return
         if self._timers is None or self._term != self._raft.term:
             self._timers, self._term = Timers(now_s), self._raft.term
         self._timers = problems.observe(self._timers, store.timeline, status, store.view, now_s)

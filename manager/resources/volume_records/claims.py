@@ -12,7 +12,6 @@ node, unless the service is global or has ``--volume-placement free``.
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.backup import Backup
@@ -245,7 +244,7 @@ def release_service(tx: Transaction, service: Service) -> None:
     """
     for stored in list(tx.view.volumes.values()):
         volume = with_shadowing(stored, service)
-        if goes_with_service(volume, service) and tx.can_store(NEW_FORMAT):
+        if goes_with_service(volume, service):
             volume = replace(volume, is_discarded=True)
         if any(claim.service_id == service.id for claim in volume.claims):
             if _is_fallback(tx.view, volume, service):

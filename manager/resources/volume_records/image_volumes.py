@@ -10,7 +10,6 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.databases import anonymous_database_paths, keeps_database
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
@@ -79,9 +78,6 @@ def _kept_paths(tx: Transaction, task: Task, service: Service | None, written: C
     if keeps_image_volumes(labels, task.spec.container_spec):
         return written
     if service is None or service.id != task.service_id or not keeps_database(service.spec):
-        return ()
-    # A leader of the previous release would not remove the volumes with their service.
-    if not tx.can_store(NEW_FORMAT):
         return ()
     return anonymous_database_paths(without_volumes(task.spec).container_spec, written)
 

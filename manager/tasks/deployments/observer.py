@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import ONE_OFF_LABEL, STACK_LABEL
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
@@ -75,7 +74,7 @@ class DeploymentObserver:
         states = [
             observed.before_change(view, stack, wanted.name, now)
             for stack in sorted(stacks)
-            if self._store.can_store(previous_release.NEW_FORMAT) and not observed.is_announced(view, stack, now)
+            if not observed.is_announced(view, stack, now)
         ]
         yield
         stored = self._store.view.services.by_name(wanted.name)
@@ -91,11 +90,9 @@ class DeploymentObserver:
 
     async def catch_up(self, stack: str) -> bool:
         """Records what the history lacks of a stack that has not changed for a while. Returns False if that has to
-        wait, for a command that has the stack's lock or for the upgrade of a manager.
+        wait, for a command that has the stack's lock.
         """
         store = self._store
-        if not store.can_store(previous_release.NEW_FORMAT):
-            return False
         if observed.is_locked(store.view, stack, timestamp(self._clock.now())):
             return False
         now = take_snapshot(store.view, stack)

@@ -237,7 +237,7 @@ class Dispatcher:
             if data_path_addr not in ("", node.data_path_addr):
                 check_data_path_free(others, node_id, data_path_addr)
             addr = underlay_addr or node.status.addr or peer_host
-            own = without_copied_key(tx.view.nodes.values(), node, _storable(tx, given))
+            own = without_copied_key(tx.view.nodes.values(), node, given)
             heard = described(node, own, tx.now, is_locked=caller.is_locked)
             if not node.description.platform.architecture:
                 heard = as_newcomer(tx.view, heard, tx.now)
@@ -313,7 +313,7 @@ class Dispatcher:
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(session.node_id)
             if node is not None:
-                own = without_copied_key(tx.view.nodes.values(), node, _storable(tx, given))
+                own = without_copied_key(tx.view.nodes.values(), node, given)
                 tx.update(described(node, own, tx.now, is_locked=session.is_locked))
 
         await self._update_for(session.node_id, build, "node description")
@@ -577,10 +577,3 @@ def _may_be_claimed(view: View, volume: Volume) -> bool:
     with Containment("leader.sessions", FailedObject("volume", volume.id)):
         return is_claimed(view, volume)
     return True
-
-
-def _storable(tx: Transaction, given: NodeDescription) -> NodeDescription:
-    """Returns an agent's description without what a manager of the previous release could not read."""
-    if tx.can_store(previous_release.NEW_FORMAT):
-        return given
-    return replace(given, engine=replace(given.engine, has_nftables=False))

@@ -10,7 +10,6 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
@@ -154,8 +153,6 @@ class StatusWriter:
                         replace_outdated(tx, outdated)
                     task = tx.view.tasks.find(task_id)
                 reported = heard.status
-                if reported.image_digests and not tx.can_store(previous_release.NEW_FORMAT):
-                    reported = replace(reported, image_digests=())
                 if reported.declared_paths is not None:
                     record_declared(tx, task, reported.declared_paths)
                 status = next_status(task, reported, tx.now) or task.status

@@ -16,7 +16,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.image import HUB, is_digest, registry_of, with_tag
 from pyswarm.common.docker.labels import (
     DRILL_PULL_LABEL,
@@ -145,16 +144,16 @@ def record_lookup(tx: Transaction, use: TagUse, lookup: TagLookup) -> None:
     """Stores a registry's answer. ``use`` must have the services as they were before the registry was asked."""
     stored, last = tx.view.tag_records.get(use.id), last_asked(tx.view).get(quota_of(use.tag))
     is_answered = is_digest(lookup.digest)
+    record = stored or TagRecord(id=use.id, tag=use.tag)
     record = replace(
-        stored or TagRecord(id=use.id, tag=use.tag),
+        record,
         checked_at=tx.now,
         error="" if is_answered else one_line(lookup.error, _MAX_ERROR_CHARS) or "the answer has no valid digest",
         is_unanswered=lookup.is_unanswered,
         rate_limits=(last.rate_limits if last is not None else 0) + 1 if lookup.is_rate_limited else 0,
+        failed_checks=0 if is_answered else record.failed_checks + 1,
+        is_refused=lookup.is_refused,
     )
-    if tx.can_store(previous_release.NEW_FORMAT):
-        failed_checks = 0 if is_answered else record.failed_checks + 1
-        record = replace(record, failed_checks=failed_checks, is_refused=lookup.is_refused)
     if is_answered:
         in_use = sorted(use.digests - {lookup.digest})
         unused = [old for old in (*record.superseded, record.digest) if old not in ("", lookup.digest, *in_use)]

@@ -10,7 +10,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from pyswarm.common.causes import caused
-from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import (
     RegistryAuth,
@@ -313,8 +312,7 @@ def _with_start_terms(tx: Transaction, service: Service, task: Task) -> Task:
     if task.spec_version != service.spec_version:
         # The task has kept the old settings, so the attempts of the new release say nothing about it.
         earlier = [other for other in earlier if other.spec_version == task.spec_version]
-    if tx.can_store(NEW_FORMAT):
-        task = with_facts_of_predecessor(view, service, task, earlier)
+    task = with_facts_of_predecessor(view, service, task, earlier)
     task = replace(task, must_listen=must_listen(view, service, task, earlier))
     return replace(
         task,

@@ -16,11 +16,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import in_quotes
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import abridged, excerpt
-from pyswarm.common.types import Node, Volume
+from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.drill import DrillPlan, DrillRequest, LeftOutService
 from pyswarm.common.types.drill_order import DrillService
@@ -94,7 +93,7 @@ def plan_copies(
             omissions[name] = Omission(f"{node.display_name} does not meet its constraints or its platform")
             del copies[name]
     for name, copy in list(copies.items()):
-        if reason := _why_no_namespace(copy.service, copies, omissions, node):
+        if reason := _why_no_namespace(copy.service, copies, omissions):
             omissions[name] = Omission(reason, is_excused=True)
             del copies[name]
     started = _in_start_order(past, copies)
@@ -174,9 +173,9 @@ def _copies(
 
 
 def _why_no_namespace(
-    service: DrillService, copies: Mapping[str, ServiceCopy], omissions: Mapping[str, Omission], node: Node
+    service: DrillService, copies: Mapping[str, ServiceCopy], omissions: Mapping[str, Omission]
 ) -> str:
-    """Returns why the copy of a sidecar cannot join its owner's copy on the node, or an empty text."""
+    """Returns why the copy of a sidecar cannot join its owner's copy, or an empty text."""
     if not service.owner:
         return ""
     need = f"it needs the network namespace of {service.owner}"
@@ -184,8 +183,6 @@ def _why_no_namespace(
         return f"{need}, which is left out because {omissions[service.owner].reason}"
     if service.owner not in copies:
         return f"{need}, which does not run"
-    if not previous_release.runs_this_release(node.description):
-        return f"{need}, and {node.display_name} has to be upgraded for that"
     return ""
 
 

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.compatibility.previous_release import NEW_FORMAT, runs_this_release
 from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
@@ -110,7 +109,7 @@ def begin(
         target_id=target.id,
         volumes=tuple(_as_asked(member) for member in copied if member.spec.name not in inner),
         inner=inner,
-        needs_images=not is_failover and tx.can_store(NEW_FORMAT) and runs_this_release(target.description),
+        needs_images=not is_failover,
         synchronous=tuple(member.spec.name for member in synchronous),
     )
     return steps.begin(tx, spec, move, Stage.CATCHING_UP if synchronous else Stage.MEASURING)

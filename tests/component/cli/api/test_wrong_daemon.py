@@ -137,7 +137,7 @@ def test_each_connection_is_checked_once_for_the_right_daemon(engine: PlainEngin
     assert [method for method, _ in engine.seen] == ["GET", "DELETE"]
 
 
-@pytest.mark.parametrize("release", ["0.1", "0.8"])
+@pytest.mark.parametrize("release", ["0.1", "0.9"])
 def test_an_older_daemon_is_asked_only_for_its_nodes(engine: PlainEngine, release: str) -> None:
     engine.server = f"pyswarm/{release}.0 (linux)"
     client = Client(engine.host)
@@ -149,7 +149,7 @@ def test_an_older_daemon_is_asked_only_for_its_nodes(engine: PlainEngine, releas
         lambda: Client(engine.host).delete("/services/web"),
     ]
     for request in requests:
-        with pytest.raises(CliError, match=f"runs pyswarm {release}: upgrade the swarm to 0.9 first"):
+        with pytest.raises(CliError, match=f"runs pyswarm {release}: upgrade the swarm to 0.10 first"):
             request()
     assert engine.changes == []
 
@@ -161,7 +161,7 @@ def test_a_lost_node_can_be_demoted_and_removed_on_an_older_daemon(engine: Plain
     assert engine.changes == [("POST", "/v1.41/nodes/h3/update"), ("DELETE", "/v1.41/nodes/h3")]
 
 
-@pytest.mark.parametrize("release", ["0.9", "0.10", "0.11", "1.0"])
+@pytest.mark.parametrize("release", ["0.10", "0.11", "0.12", "1.0"])
 def test_the_previous_release_and_later_releases_are_sent_changes(engine: PlainEngine, release: str) -> None:
     engine.server = f"pyswarm/{release}.0 (linux)"
     Client(engine.host).post("/services/create", {})

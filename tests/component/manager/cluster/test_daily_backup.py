@@ -9,7 +9,6 @@ from support.user_api import UserApi, serving_users
 
 from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.security.encrypted_backup import decrypt_backup
@@ -61,16 +60,6 @@ async def test_the_daily_backup_is_encrypted_from_the_moment_that_the_key_has_be
     assert "in a file that --recovery-key-file names" in (await api.pyswarm("swarm", "restore", str(older)))[2]
     await api.pyswarm("swarm", "restore", "--recovery-key-file", str(key), str(older))
     assert received == [older.read_bytes(), CLEAR]
-
-
-async def test_the_key_is_shown_but_not_recorded_while_a_manager_runs_the_previous_release(
-    api: UserApi, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(api.cluster.store, "can_store", lambda number: number <= previous_release.FORMAT)
-    assert ADVICE not in (await api.pyswarm("status"))[1]
-    assert (await api.pyswarm("backup", "key", "-q"))[1].startswith("PYSWARM-RECOVERY-")
-    made = (await api.pyswarm("swarm", "backup", "--daily", str(tmp_path)))[1]
-    assert Path(made.strip()).read_bytes() == CLEAR
 
 
 async def test_a_node_hears_only_of_the_backup_of_another_manager_that_is_connected() -> None:

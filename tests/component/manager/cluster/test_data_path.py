@@ -86,8 +86,8 @@ async def test_frames_use_the_data_path_and_published_ports_know_both_addresses(
 
 
 async def test_a_host_of_an_older_release_is_refused(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join_client, "SCHEMA", 8)
-    with pytest.raises(FailedPrecondition, match=r"^h2 runs pyswarm 0\.8: upgrade it to 0\.9 first.*5542d402"):
+    monkeypatch.setattr(join_client, "SCHEMA", 9)
+    with pytest.raises(FailedPrecondition, match=r"^h2 runs pyswarm 0\.9: upgrade it to 0\.10 first.*a8691a2c"):
         await swarm.join("")
     assert swarm.hostnames() == set()
 

@@ -22,10 +22,7 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
     PluginDescription,
-    Service,
-    ServiceSpec,
 )
-from pyswarm.common.types.timeline import TimelineEntry
 from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats, record_format
 from pyswarm.manager.consensus.raft import Member
 from pyswarm.manager.consensus.state import Store, entry
@@ -106,24 +103,6 @@ async def test_the_leader_waits_for_a_manager_that_is_just_connecting() -> None:
     await adding
 
 
-async def test_canaries_are_refused_while_a_manager_would_ignore_them() -> None:
-    spec = ServiceSpec(name="web", labels={"pyswarm.update.canary": "1"})
-    with pytest.raises(FailedPrecondition, match=r"upgrade h2$"):
-        await add(Swarm(h2=OLD).store, Service(id="s1", spec=spec))
-
-
-async def test_the_timeline_begins_once_every_manager_reads_it_and_keeps_older_managers_out() -> None:
-    swarm = Swarm(h2=OLD)
-    swarm.store.narrate = lambda tx: tx.add_to_timeline(TimelineEntry(id="told"))
-    await add(swarm.store, service("s1", "web"))
-    assert {entry.schema_of(data) for data in (*swarm.proposer.log, swarm.store.snapshot()())} == {OLD}
-    assert not swarm.store.timeline.encoded()
-    swarm.reads["h2"] = NEW
-    await add(swarm.store, service("s2", "db"))
-    assert {entry.schema_of(data) for data in (swarm.proposer.log[-1], swarm.store.snapshot()())} == {NEW}
-    assert [told.id for told in swarm.store.timeline.entries()] == ["told"]
-
-
 async def test_the_previous_format_is_stored_while_a_manager_is_away() -> None:
     swarm = Swarm(h2=OLD, h3=0)
     await add(swarm.store, Cluster(id="c"))
@@ -148,7 +127,7 @@ async def test_a_manager_that_is_away_prevents_nothing_once_all_were_seen_to_be_
 
 
 async def test_a_leader_does_not_begin_while_a_connected_manager_is_older_than_the_previous_release() -> None:
-    with pytest.raises(Unavailable, match=r"^h3 runs pyswarm 0\.8: upgrade it to 0\.9 first"):
+    with pytest.raises(Unavailable, match=r"^h3 runs pyswarm 0\.9: upgrade it to 0\.10 first"):
         Swarm(h2=NEW, h3=OLD - 1).formats.require_supported_managers()
     Swarm(h2=OLD, h3=0).formats.require_supported_managers()
 

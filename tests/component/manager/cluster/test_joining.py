@@ -5,7 +5,6 @@ import ssl
 from collections.abc import AsyncIterator, Callable
 from types import SimpleNamespace
 
-import grpc
 import msgspec
 import pytest
 from support.etcd_lab import free_port
@@ -32,7 +31,6 @@ from pyswarm.manager.cluster.membership import join_listener, joining
 from pyswarm.manager.cluster.membership.formats import record_format
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.consensus.state import Transaction
-from pyswarm.proto.control.calls import GET_REVOCATION
 
 HOSTS = 60
 
@@ -172,30 +170,6 @@ async def test_a_host_that_cannot_read_what_is_stored_joins_as_a_worker_only(
     await swarm.join(1)
 
 
-@pytest.mark.parametrize("is_older", [True, False])
-async def test_a_host_joins_no_swarm_older_than_the_previous_release(
-    swarm: Swarm, monkeypatch: pytest.MonkeyPatch, is_older: bool
-) -> None:
-    async def refuse_worker(_request: bytes, context: grpc.aio.ServicerContext[bytes, bytes]) -> None:
-        await context.abort(grpc.StatusCode.PERMISSION_DENIED, "a worker may not call GetRevocation")
-
-    monkeypatch.setattr(joining, "NEWEST_FORMAT", 0)
-    _, service, method = GET_REVOCATION.path.split("/")
-    methods = {} if is_older else {method: grpc.unary_unary_rpc_method_handler(refuse_worker)}
-    server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler(service, methods)])
-    server.add_secure_port(f"127.0.0.1:{swarm.port - 1}", swarm.identity.server_credentials())
-    await server.start()
-    try:
-        if is_older:
-            with pytest.raises(FailedPrecondition, match=r"runs a pyswarm older than 0\.9") as refusal:
-                await swarm.join(1)
-            assert f"'pyswarm node rm --force {swarm.joined().pop()}'" in str(refusal.value)
-        else:
-            assert (await swarm.join(1)).reply.node_id in swarm.joined()
-    finally:
-        await server.stop(None)
-
-
 async def test_a_host_on_which_the_overlays_port_is_taken_cannot_join(swarm: Swarm) -> None:
     def taken(port: int) -> None:
         raise FailedPrecondition(f"port {port}/udp is in use")
@@ -235,3 +209,14 @@ async def test_connections_that_say_nothing_leave_room_for_hosts_that_join(
     assert await silent[-1][0].read() == b"", "none stays for ever"
     for _, writer in silent:
         writer.close()
+
+
+async def test_a_host_joins_no_swarm_older_than_the_previous_release(
+    swarm: Swarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(joining, "NEWEST_FORMAT", 0)
+    with pytest.raises(FailedPrecondition, match=f"runs a pyswarm older than {previous_release.VERSION}"):
+        await swarm.join(1)
+    assert not swarm.joined()
+    monkeypatch.setattr(joining, "NEWEST_FORMAT", previous_release.FORMAT)
+    assert (await swarm.join(1)).reply.node_id in swarm.joined()

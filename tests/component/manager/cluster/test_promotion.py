@@ -40,11 +40,11 @@ async def test_a_closed_port_is_named_and_the_manager_tries_again(tmp_path: Path
 async def test_a_manager_of_an_older_release_does_not_become_a_member(tmp_path: Path) -> None:
     async with whole_manager(tmp_path) as first:
         second = await first.join("manager")
-        with pytest.raises(FailedPrecondition, match=r"^h2 runs pyswarm 0\.8: upgrade it to 0\.9 first"):
-            await ask_leader([first.addr], partial(confirm, second, first.addr, 8), final=PyswarmError)
+        with pytest.raises(FailedPrecondition, match=r"^h2 runs pyswarm 0\.9: upgrade it to 0\.10 first"):
+            await ask_leader([first.addr], partial(confirm, second, first.addr, 9), final=PyswarmError)
 
 
-@pytest.mark.parametrize(("reads", "answer"), [(8, "h2 runs pyswarm 0.8"), (9, "this manager runs no etcd")])
+@pytest.mark.parametrize(("reads", "answer"), [(9, "h2 runs pyswarm 0.9"), (10, "this manager runs no etcd")])
 async def test_the_map_is_not_relayed_to_a_node_of_an_older_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reads: int, answer: str
 ) -> None:

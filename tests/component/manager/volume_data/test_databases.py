@@ -11,8 +11,6 @@ from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image_volumes import added_volumes, without_volumes
 from pyswarm.common.types import Task, TaskState, TaskStatus, Volume
 from pyswarm.manager.consensus.state import Transaction, entry
@@ -72,10 +70,6 @@ class Admin:
         self.world.run(self.world.lose(host))
         self.world.wait(SETTLE_S)
 
-    def set_common_format(self, number: int) -> None:
-        """Sets the newest format that all managers read."""
-        self.world.store._common_format = lambda: number
-
 
 @pytest.fixture
 def admin(tmp_path: Path) -> Iterator[Admin]:
@@ -116,18 +110,6 @@ def test_a_service_without_a_known_database_gets_no_record(admin: Admin) -> None
     admin.create(f"--mount type=bind,source={PATH},target=/uploads", "app:1")
     assert admin.running()
     assert not admin.records()
-
-
-@both_mounts
-def test_a_running_database_is_recorded_once_all_managers_are_upgraded(admin: Admin, mount: str) -> None:
-    admin.set_common_format(previous_release.FORMAT)
-    admin.create(mount)
-    (task,) = admin.running()
-    assert not admin.records()
-    admin.set_common_format(previous_release.NEW_FORMAT)
-    admin.run("node update --label-add upgraded=true m1")
-    assert [record.node_id for record in admin.records()] == [task.node_id]
-    assert [other.id for other in admin.running()] == [task.id]
 
 
 def test_a_path_on_a_file_server_is_not_recorded(admin: Admin) -> None:
@@ -289,6 +271,5 @@ def test_the_commands_that_are_suggested_for_a_path_on_a_drained_host_work(admin
 
 def test_the_mark_of_a_discarded_volume_is_stored_in_format_10() -> None:
     volume, golden = Volume(id="v", is_discarded=True), GOLDEN.read_text().strip()
-    assert format_of(volume) == previous_release.NEW_FORMAT
     assert is_encoded_as(entry.encode_object(volume), golden)
     assert entry.decode_object(entry.kind_of(volume), msgspec.Raw(bytes.fromhex(golden))) == volume

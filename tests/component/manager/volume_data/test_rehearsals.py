@@ -15,7 +15,6 @@ from support.simulated.registry import Registry, simulated_registry
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import GivenAuth, TaskState, User
 from pyswarm.common.types.drill_order import CopyReport, DrillCause, DrillCopyState, DrillLevel, DrillReport
@@ -488,8 +487,6 @@ def test_a_sidecar_is_rehearsed_in_the_network_namespace_of_its_owner(shop: Shop
         ("app_tunnel", (), False),
         ("app_tunnel", (), True),
     ]
-    with mock.patch.object(previous_release, "runs_this_release", return_value=False):
-        assert "has to be upgraded" in shop.run("compose drill --pull", is_ok=False)
 
 
 def test_a_sidecar_is_not_rehearsed_without_its_owner(shop: Shop) -> None:

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -10,13 +11,13 @@ import pytest
 from msgspec.structs import replace
 from support.simulated.world import World
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import TaskState, User
 from pyswarm.common.types.deployment import ProjectLock
 from pyswarm.common.types.service import TakeoverStage
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.deployments.observed import SETTLE_S
+from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
 
 pytestmark = pytest.mark.slow
 
@@ -62,10 +63,12 @@ def images(world: World) -> dict[str, str]:
 
 
 @pytest.fixture
-def older_manager(world: World) -> Iterator[mock.Mock]:
-    """Makes the swarm one with a manager of the previous release, until the yielded mock is changed."""
-    with mock.patch.object(world.store, "_common_format", return_value=previous_release.FORMAT) as common_format:
-        yield common_format
+def unobserved() -> Iterator[ExitStack]:
+    """Leaves changes out of the history, as in the data of an earlier release, until the result is closed."""
+    with ExitStack() as patches:
+        patches.enter_context(mock.patch.object(DeploymentObserver, "watching", return_value=nullcontext()))
+        patches.enter_context(mock.patch.object(DeploymentObserver, "catch_up", return_value=False))
+        yield patches
 
 
 def test_a_rollback_with_data_restores_the_backup_that_stack_deploy_has_made(world: World) -> None:
@@ -331,12 +334,12 @@ def test_a_project_records_service_update_and_keeps_its_history_without_services
 
 @pytest.mark.parametrize("wait_s", [0.0, QUIET_S])
 def test_the_first_change_after_the_upgrade_can_be_undone(
-    world: World, older_manager: mock.Mock, wait_s: float
+    world: World, unobserved: ExitStack, wait_s: float
 ) -> None:
     create(world, "web")
     world.wait(QUIET_S)
     assert history(world) == {}
-    older_manager.return_value = previous_release.NEW_FORMAT
+    unobserved.close()
     world.wait(wait_s)
     assert history(world, "Status") == ({1: "healthy"} if wait_s else {})
     update(world, "web", "--image=web:2")
@@ -344,17 +347,17 @@ def test_the_first_change_after_the_upgrade_can_be_undone(
     assert images(world) == {"web": "web:1"}
 
 
-def test_the_upgrade_records_what_was_changed_by_hand(world: World, older_manager: mock.Mock) -> None:
+def test_the_upgrade_records_what_was_changed_by_hand(world: World, unobserved: ExitStack) -> None:
     deploy(world, web="web:1")
     update(world, "web", "--image=web:2")
     world.wait(QUIET_S)
     assert history(world) == {1: "+web"}
-    older_manager.return_value = previous_release.NEW_FORMAT
+    unobserved.close()
     world.wait(QUIET_S)
     assert history(world) == {1: "+web", 2: "web (image)"}
 
 
-def test_a_stack_is_recorded_once_all_its_services_are_taken_over(world: World, older_manager: mock.Mock) -> None:
+def test_a_stack_is_recorded_once_all_its_services_are_taken_over(world: World, unobserved: ExitStack) -> None:
     def set_stage(name: str, stage: TakeoverStage) -> None:
         service = world.store.view.services.find(f"app_{name}")
         world.run(world.store.update(lambda tx: tx.update(replace(service, move_in=stage))))
@@ -363,7 +366,7 @@ def test_a_stack_is_recorded_once_all_its_services_are_taken_over(world: World, 
         create(world, name)
         world.wait(1)
         set_stage(name, TakeoverStage.PREPARED)
-    older_manager.return_value = previous_release.NEW_FORMAT
+    unobserved.close()
     for name in ("web", "db"):
         world.wait(QUIET_S)
         assert history(world) == {}

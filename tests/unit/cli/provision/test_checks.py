@@ -32,7 +32,7 @@ CREATED = {"Spec": {"Labels": {CREATED_LABEL: "true"}}}
         {"system": "ubuntu", "system_version": "24.04"},
         {"docker_swarm_state": "inactive"},
         {
-            "release": "0.9.0",
+            "release": "0.10.0",
             "daemon_path": "/opt/pyswarm/current/bin/pyswarmd",
             "swarm": {"LocalNodeState": "inactive"},
         },
@@ -51,7 +51,7 @@ def test_a_supported_host_can_join(changes: dict[str, Any]) -> None:
         ({"architecture": "armv7l"}, "armv7l is not supported"),
         ({"has_systemd": False}, "systemd does not run"),
         ({"daemon_path": "/opt/pipx/venvs/pyswarm-cluster/bin/pyswarmd"}, "was not installed by install.sh"),
-        ({"release": "0.8.0"}, "it has pyswarm 0.8.0: run 'deploy/install.sh --uninstall'"),
+        ({"release": "0.9.0"}, "it has pyswarm 0.9.0: run 'deploy/install.sh --uninstall'"),
         ({"release": "0.100.0"}, "upgrade the client"),
         ({"config": b"engine-patience = 5"}, "now called engine-timeout"),
         ({"config": b"mtu = "}, "pyswarmd.toml is invalid"),

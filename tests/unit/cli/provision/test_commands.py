@@ -220,7 +220,7 @@ def refusal(command: click.Command, named: list[FakeHost]) -> str:
 
 
 @pytest.mark.parametrize("state", ["ready", "down", "unknown"])
-@pytest.mark.parametrize("number", [1, 5, 8])
+@pytest.mark.parametrize("number", [1, 5, 9])
 def test_no_host_is_changed_while_any_node_is_older_than_the_previous_release(
     hosts: list[FakeHost], swarm: FakeSwarm, number: int, state: str
 ) -> None:
@@ -230,8 +230,8 @@ def test_no_host_is_changed_while_any_node_is_older_than_the_previous_release(
     hosts[3].is_reachable = state == "ready"
     for command, named in ((upgrade.upgrade, []), (upgrade.upgrade, hosts[:1]), (add.add, hosts[4:])):
         said = refusal(command, named)
-        assert f"h4 runs pyswarm 0.{number}: upgrade the swarm to 0.9 first" in said
-        assert "'git checkout 5542d402 && pipx install --force . && pyswarm swarm upgrade root@h4'" in said
+        assert f"h4 runs pyswarm 0.{number}: upgrade the swarm to 0.10 first" in said
+        assert "'git checkout a8691a2c && pipx install --force . && pyswarm swarm upgrade root@h4'" in said
         assert "'git checkout - && pipx install --force . && pyswarm swarm upgrade'" in said
         assert ("'pyswarm node rm h4'" in said) == (state == "down")
     assert [each.installations for each in hosts] == [1, 1, 1, 1, 0]
@@ -258,7 +258,7 @@ def test_the_previous_release_and_a_node_that_has_never_reported_do_not_stop_an_
     hosts: list[FakeHost], swarm: FakeSwarm
 ) -> None:
     run(create.create, hosts[:2])
-    for each, release, number in ((hosts[0], "0.9.0", 9), (hosts[1], "0.10.0", 10)):
+    for each, release, number in ((hosts[0], "0.10.0", 10), (hosts[1], "0.11.0", 11)):
         each.facts = replace(each.facts, release=release)
         swarm.nodes[each.examine().node_id]["Description"]["Engine"] = engine_of(number)
     swarm.nodes["id3"] = node(3, "down")

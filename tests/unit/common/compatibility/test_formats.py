@@ -192,13 +192,10 @@ def test_the_encoding_of_granted_secrets_and_configs_has_not_changed() -> None:
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
 
 
-def test_canaries_need_the_new_format_and_their_encoding_has_not_changed() -> None:
-    assert format_of(ServiceSpec(labels={"a": "b"})) == OLD
-    assert format_of(ServiceSpec(labels={"pyswarm.update.canary": "1"})) == NEW
+def test_the_encoding_of_canaries_has_not_changed() -> None:
     canaries = Canaries(slots=("2",), stable_spec_version=7, stable_mesh_id="n", stable_domain_port=80)
     stored = Service(id="s", canaries=canaries)
     golden = (GOLDEN / "canaries_v10.hex").read_text().strip()
-    assert format_of(stored) == NEW
     assert is_encoded_as(entry.encode_object(stored), golden)
     assert entry.decode_object("service", msgspec.Raw(bytes.fromhex(golden))) == stored
 

@@ -10,13 +10,13 @@ from pyswarm.common.types import NodeDescription
 H3 = NodeDescription(hostname="h3")
 
 
-@pytest.mark.parametrize(("described", "release"), [(H3, "0.1"), (with_format(H3, 8), "0.8")])
+@pytest.mark.parametrize(("described", "release"), [(H3, "0.1"), (with_format(H3, 9), "0.9")])
 def test_an_older_host_is_sent_to_the_previous_release(described: NodeDescription, release: str) -> None:
-    with pytest.raises(FailedPrecondition, match=f"^h3 runs pyswarm {release}: .*git checkout 5542d402 "):
+    with pytest.raises(FailedPrecondition, match=f"^h3 runs pyswarm {release}: .*git checkout a8691a2c "):
         previous_release.require_supported_node(described)
 
 
-@pytest.mark.parametrize(("number", "is_upgraded"), [(9, False), (10, True), (11, True)])
+@pytest.mark.parametrize(("number", "is_upgraded"), [(10, False), (11, True), (12, True)])
 def test_a_host_of_the_previous_release_or_a_later_one_is_accepted(number: int, is_upgraded: bool) -> None:
     previous_release.require_supported_node(with_format(H3, number))
     assert previous_release.runs_this_release(with_format(H3, number)) is is_upgraded

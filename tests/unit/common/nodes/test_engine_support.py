@@ -8,8 +8,6 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine.hostconfig import with_cpus_at_most
 from pyswarm.agent.engine.support import cpuset_cpus, lacking_options
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.nodes.engine_description import description
 from pyswarm.common.nodes.engine_support import needs_of, refusal, with_cpuset, with_lacking
 from pyswarm.common.types import ContainerSpec, NodeDescription, ResourceRequirements, TaskSpec
@@ -30,9 +28,9 @@ ABLE = {
 NOWHERE = Path("/nonexistent")
 
 
-def host(cpus: str = "0-1", api: str = "1.46", reads: int = NEWEST_FORMAT, **info: Any) -> NodeDescription:
+def host(cpus: str = "0-1", api: str = "1.46", **info: Any) -> NodeDescription:
     described = description(ABLE | info, hostname="h1", api_version=api)
-    return with_format(with_cpuset(with_lacking(described, lacking_options(ABLE | info, NOWHERE)), cpus), reads)
+    return with_cpuset(with_lacking(described, lacking_options(ABLE | info, NOWHERE)), cpus)
 
 
 def limited(**limits: int) -> TaskSpec:
@@ -46,7 +44,6 @@ def with_options(**options: Any) -> TaskSpec:
 @pytest.mark.parametrize(
     ("spec", "lacking", "said"),
     [
-        (limited(memory_bytes=1 << 30), host(MemoryLimit=False, reads=9), "cgroup_enable=memory"),
         (limited(nano_cpus=CPU), host(CpuCfsQuota=False), "does not support limit-cpu"),
         (TaskSpec(resources=ResourceRequirements(swap_bytes=0)), host(SwapLimit=False), "memory-swap"),
         (TaskSpec(resources=ResourceRequirements(memory_swappiness=0)), host(CgroupVersion="2"), "cgroup v2"),

@@ -186,10 +186,10 @@ async def test_only_an_agent_older_than_the_previous_release_is_refused(
     cluster: TestCluster, agent: BareAgent
 ) -> None:
     before = node(cluster, agent)
-    with pytest.raises(FailedPrecondition, match=r"w1 runs pyswarm 0\.8: upgrade it to 0\.9 first"):
-        await agent.open(reads=8)
+    with pytest.raises(FailedPrecondition, match=r"w1 runs pyswarm 0\.9: upgrade it to 0\.10 first"):
+        await agent.open(reads=9)
     assert node(cluster, agent) == before
-    await agent.open(reads=9)
+    await agent.open(reads=10)
     assert node(cluster, agent).status.state is NodeState.READY
 
 

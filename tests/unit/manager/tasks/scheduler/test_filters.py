@@ -100,13 +100,13 @@ def test_a_platform_is_known_by_all_its_names() -> None:
 
 def test_a_task_is_placed_only_on_nodes_whose_release_can_read_it() -> None:
     class NewAttachment(NetworkAttachmentConfig, frozen=True, kw_only=True):
-        option: Annotated[bool, Since(10)] = False
+        option: Annotated[bool, Since(11)] = False
 
-    nodes = [node(f"reads-{n}", engine=with_format(NodeDescription(), n).engine) for n in (9, 10)]
+    nodes = [node(f"reads-{n}", engine=with_format(NodeDescription(), n).engine) for n in (10, 11)]
     plain = task(networks=(NewAttachment(target="app"),))
     options = task(networks=(NewAttachment(target="app", option=True),))
-    assert outcome(nodes[:1], plain) == ["reads-9"]
-    assert outcome(nodes[1:], options) == ["reads-10"]
+    assert outcome(nodes[:1], plain) == ["reads-10"]
+    assert outcome(nodes[1:], options) == ["reads-11"]
     assert outcome(nodes[:1], options) == ["no suitable node (pyswarm too old on 1 node)"]
 
 

@@ -7,8 +7,6 @@ from support import status_world
 from support.plans import planned
 
 from pyswarm.cli.commands.status import status_lines
-from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.nodes.engine_support import MEMORY_OPTIONS, with_lacking
 from pyswarm.common.types import (
     Node,
@@ -35,11 +33,11 @@ LIMITED = TaskSpec(
 SPREAD = Placement(preferences=(PlacementPreference(spread=SpreadOver(spread_descriptor="node.labels.zone")),))
 
 
-def node(name: str, room: int, *, has_cgroup: bool, reads: int = previous_release.NEW_FORMAT) -> Node:
+def node(name: str, room: int, *, has_cgroup: bool) -> Node:
     found = status_world.node(name, resources=Resources(memory_bytes=room))
     described = with_lacking(found.description, () if has_cgroup else MEMORY_OPTIONS)
     spec = replace(found.spec, labels={"zone": name})
-    return replace(found, spec=spec, description=with_format(described, reads))
+    return replace(found, spec=spec, description=described)
 
 
 def waiting(number: int, spec: TaskSpec = LIMITED) -> Task:
@@ -57,11 +55,6 @@ def test_a_host_without_the_cgroup_is_taken_when_the_others_are_full(spec: TaskS
         *("server", "server", "pi"),
         "no suitable node (insufficient resources on 2 nodes)",
     ]
-
-
-def test_an_agent_of_the_previous_release_gets_no_limit_that_it_would_reject() -> None:
-    cluster = ClusterLoad([node("pi", 1, has_cgroup=False, reads=previous_release.FORMAT)])
-    assert "not supported on 1 node" in place(cluster, waiting(1))[0]
 
 
 @pytest.mark.parametrize("host", ["server", "pi"])
