@@ -95,9 +95,9 @@ coverage: venv ## Report which lines of the source the unit and component tests 
 
 test-long: ## Run the parts that are due of all that `test` and `test-e2e` leave out
 	@deploy/setup.sh $(LONG_GROUPS)
-	@$(PY) tests/long/run.py --workers $(WORKERS) $(PART)
+	@$(PY) tests/long/run.py $(PART)
 
-test-long-status: venv ## List the parts of `test-long`, and the commit at which each last passed
+test-long-status: venv ## List the parts of `test-long`, which of them are due, and how long each took
 	@$(PY) tests/long/run.py --list
 
 test-upgrade: ## Upgrade swarms of the previous release under load, and an older swarm through that release
@@ -143,7 +143,7 @@ fuzz: setup ## Give malformed inputs to the code that reads untrusted files, req
 
 mutants: ## Remove one safeguard at a time, and report each removal that its test does not notice
 	@deploy/setup.sh $(LONG_GROUPS)
-	@$(PY) tests/mutants/run.py $(if $(SIM),--sim $(SIM)) $(NAMES)
+	@$(PY) tests/mutants/run.py $(NAMES)
 
 chaos: setup ## Kill and freeze managers, fill their disks and cut them off
 	@$(PY) tests/chaos/run.py $(if $(SECONDS),--seconds $(SECONDS)) $(if $(SEED),--seed $(SEED))

@@ -4,6 +4,8 @@ import sys
 from fnmatch import fnmatch
 from pathlib import Path
 
+from long import newest
+from long.runner import Part
 from support.repository import ROOT
 
 #: The files below ``tests`` whose long tests each part runs. A file is in the first part that matches it, so a new
@@ -38,34 +40,55 @@ PROGRAMS = {
     "ssh": [sys.executable, "tests/systemd/over_ssh.py"],
     "takeover": [sys.executable, "tests/systemd/takeover.py", "--engine=26", "--kill"],
     "takeover-locked": [sys.executable, "tests/systemd/takeover.py", "--engine=28", "--autolock"],
-    "vagrant": ["make", "--no-print-directory", "test-vagrant"],  # which installs further packages
-    "arm": ["make", "--no-print-directory", "test-arm"],
-    "failover": [sys.executable, "tests/failover/run.py"],
-    "mutants": [sys.executable, "tests/mutants/run.py"],
     "fuzz": [sys.executable, "tests/fuzz/run.py"],
     "inject": [sys.executable, "tests/injection/run.py", "--seconds=600", "1", "2", "3"],
     "soak": [sys.executable, "tests/soak/run.py"],
     "upkeep": [sys.executable, "tests/upkeep/run.py"],
     "names": [sys.executable, "tests/discovery/run.py"],
-    "newest": [sys.executable, "tests/long/newest.py"],
 }
+#: The parts with emulated machines.
+_EMULATED = ("vagrant", "arm", "failover")
+_NEWEST, _MUTANTS = "tests/long/newest.py", "tests/mutants/run.py"
+#: The folders whose tests run one after the other, because they share their hosts or need a quiet machine.
+_IN_TURN = ("tests/endurance", "tests/systemd", "tests/upgrade")
+#: More than there are processors, as most tests wait most of the time.
+_WORKERS = 4
 
 
-def pytest_command(workers: int, arguments: list[str]) -> list[str]:
+def pytest_command(arguments: list[str]) -> list[str]:
     """Returns the command that runs the long tests among those which the arguments choose."""
-    pytest = [sys.executable, "-m", "pytest", "-m", "long"]
+    pytest = [sys.executable, "-m", "pytest", "-m", "long", "--durations=15"]
     if arguments[0].startswith("tests/kernel"):
-        # The test kernel has one processor, so further workers would gain nothing.
         return [sys.executable, "tests/kernel/run.py", *pytest, *arguments]
-    return [*pytest, "-n", str(workers), "--dist", "loadgroup", *arguments]
+    if arguments[0].startswith(_IN_TURN):
+        return [*pytest, "--verbose", *arguments]
+    return [*pytest, "-n", str(_WORKERS), "--dist", "loadgroup", *arguments]
 
 
-def commands(workers: int) -> dict[str, list[str]]:
-    """Returns the command of each part, to be run in the repository's root."""
+def all_parts() -> dict[str, Part]:
+    """Returns the parts by their names."""
+    all_files = sorted((ROOT / "tests").rglob("test_*.py"))
     files: dict[str, list[str]] = {name: [] for name in PATTERNS}
-    for path in sorted((ROOT / "tests").rglob("test_*.py")):
+    for path in filter(_may_have_long_tests, all_files):
         files[_part_of(path.relative_to(ROOT / "tests"))].append(str(path.relative_to(ROOT)))
-    return {name: pytest_command(workers, paths) for name, paths in files.items()} | PROGRAMS
+    parts = {name: Part(pytest_command(paths), paths) for name, paths in files.items()}
+    for name, command in PROGRAMS.items():
+        parts[name] = Part(command, [word for word in command if word.endswith(".py")])
+    for name in _EMULATED:
+        # The target installs further packages.
+        parts[name] = Part(["make", "--no-print-directory", f"test-{name}"], [f"tests/{name}/run.py"])
+    newest_files = [test.partition("::")[0] for test in newest.TESTS]
+    parts["newest"] = Part([sys.executable, _NEWEST], [_NEWEST, *newest_files])
+    # Any test may be a mutant's. The program finds out which mutants are due.
+    mutants_files = [str(path.relative_to(ROOT)) for path in all_files]
+    parts["mutants"] = Part([sys.executable, _MUTANTS], [_MUTANTS, *mutants_files])
+    return parts
+
+
+def _may_have_long_tests(path: Path) -> bool:
+    """Returns whether a test file uses the mark ``long``, or a ``conftest.py`` above the file does."""
+    conftests = (folder / "conftest.py" for folder in path.parents if folder.is_relative_to(ROOT))
+    return any(file.exists() and "mark.long" in file.read_text() for file in (path, *conftests))
 
 
 def _part_of(path: Path) -> str:

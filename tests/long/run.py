@@ -15,17 +15,16 @@ from support.repository import ROOT
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--list", action="store_true", help="only show which parts are due")
-    parser.add_argument("--workers", type=int, default=4)
     parser.add_argument("chosen", nargs=argparse.REMAINDER, help="names of parts, or a path and pytest's options")
     options = parser.parse_args()
-    commands, chosen = parts.commands(options.workers), options.chosen
-    runner = Runner(ROOT, commands)
+    known, chosen = parts.all_parts(), options.chosen
+    runner = Runner(ROOT, known)
     if options.list:
         print(runner.table())
         return 0
-    if chosen and (ROOT / chosen[0].partition("::")[0]).exists() and chosen[0] not in commands:
-        return call(parts.pytest_command(options.workers, chosen), ROOT)
-    if unknown := [name for name in chosen if name not in commands]:
+    if chosen and (ROOT / chosen[0].partition("::")[0]).exists() and chosen[0] not in known:
+        return call(parts.pytest_command(chosen), ROOT)
+    if unknown := [name for name in chosen if name not in known]:
         sys.exit(f"{unknown[0]} is neither a part nor a file: 'make test-long-status' lists the parts")
     if os.geteuid() != 0:
         sys.exit("run this as root: a part would pass with its tests skipped")

@@ -1,65 +1,63 @@
-"""Runs parts one after the other, as each needs a quiet machine, and records at which commit each has passed."""
+"""Runs parts one after the other, as each needs a quiet machine, and records with which inputs each has passed."""
 
-import hashlib
 import json
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from support.repository import git
+from long.inputs import PASSES_FILE, Checkout
 
 INTERRUPTED = 128 + signal.SIGINT
+
+
+class Part(NamedTuple):
+    """A command that runs in the repository's root, and the test files or programs that it runs."""
+
+    command: Sequence[str]
+    files: Sequence[str]
 
 
 class Pass(NamedTuple):
     """The last time that a part passed."""
 
-    revision: str
-    ended_at_s: float
-    took_s: float
+    inputs_hash: str
+    ended_at: str
+    minutes: float
 
 
 class Runner:
-    """The parts of the checkout in ``root``, by their names and commands."""
+    """The parts of the checkout in ``root``, by their names."""
 
-    def __init__(self, root: Path, commands: Mapping[str, Sequence[str]]) -> None:
-        self._root, self._commands = root, commands
-        self._file = root / ".lab" / "test-long.json"
-
-    def revision(self) -> str:
-        """Returns the commit, followed by a checksum of the uncommitted changes if there are any."""
-        commit = git("rev-parse", "HEAD", root=self._root)[:10]
-        changed = git("diff", "HEAD", "--name-only", "--no-renames", "-z", root=self._root)
-        changed += git("ls-files", "--others", "--exclude-standard", "-z", root=self._root)
-        digest = hashlib.sha256()
-        for name in sorted(changed.split("\0")[:-1]):
-            path = self._root / name
-            digest.update(repr((name, path.read_bytes() if path.is_file() else None)).encode())
-        return f"{commit}+{digest.hexdigest()[:6]}" if changed else commit
+    def __init__(self, root: Path, parts: Mapping[str, Part]) -> None:
+        self._root, self._parts = root, parts
+        self._file = root / PASSES_FILE
 
     def due(self) -> list[str]:
-        """Returns the parts that have not passed at this revision.
+        """Returns the parts that have not passed with their present inputs.
 
-        The one whose last pass is oldest comes first, so that runs which are cut short reach all parts in turn.
+        The part whose last pass is oldest comes first, so that runs which are cut short reach all parts in turn.
         """
-        passes, revision = self._passes(), self.revision()
-        names = [name for name in self._commands if name not in passes or passes[name].revision != revision]
-        return sorted(names, key=lambda name: passes[name].ended_at_s if name in passes else 0)
+        passes, hashes = self._passes(), self._hashes(list(self._parts))
+        names = [name for name in self._parts if name not in passes or passes[name].inputs_hash != hashes[name]]
+        return sorted(names, key=lambda name: passes[name].ended_at if name in passes else "")
 
     def table(self) -> str:
-        """Returns a row for each part."""
+        """Returns a row for each part, and the sum of the minutes."""
         passes, due = self._passes(), self.due()
-        width = max(map(len, ["PART", *self._commands])) + 2
-        rows = [f"{'PART':{width}}{'STATE':8}{'LAST PASSED AT':19}{'ON':12}TOOK"]
-        for name in self._commands:
+        width = max(map(len, ["PART", *self._parts])) + 2
+        rows = [f"{'PART':{width}}{'STATE':8}{'LAST PASSED':13}MINUTES"]
+        for name in self._parts:
             last = "never"
             if (found := passes.get(name)) is not None:
-                day = time.strftime("%Y-%m-%d", time.localtime(found.ended_at_s))
-                last = f"{found.revision:19}{day:12}{found.took_s / 60:.0f} min"
+                last = f"{found.ended_at.partition('T')[0]:13}{found.minutes:.1f}"
             rows.append(f"{name:{width}}{'due' if name in due else 'passed':8}{last}")
+        minutes = sum(found.minutes for found in passes.values())
+        rows.append(f"{len(due)} of {len(self._parts)} parts are due. These passes took {minutes:.0f} minutes.")
         return "\n".join(rows)
 
     def run(self, names: Sequence[str]) -> int:
@@ -67,35 +65,50 @@ class Runner:
         failed = []
         for position, name in enumerate(names, 1):
             print(f"=== {name} ({position} of {len(names)})", flush=True)
-            revision, began_s = self.revision(), time.monotonic()
-            code = call(self._commands[name], self._root)
+            inputs_hash, began_s = self._hashes([name])[name], time.monotonic()
+            code = call(self._parts[name].command, self._root)
             if code == INTERRUPTED:
                 print(f"=== {name} was interrupted: 'make test-long' goes on with what is due")
                 return code
+            minutes = round((time.monotonic() - began_s) / 60, 1)
+            print(f"=== {name} {'failed' if code else 'passed'} after {minutes} minutes", flush=True)
             passes = self._passes()
             if code:
                 failed.append(name)
-                if name in passes and passes[name].revision == revision:
+                if name in passes and passes[name].inputs_hash == inputs_hash:
                     del passes[name]
-            elif self.revision() == revision:
-                passes[name] = Pass(revision, time.time(), time.monotonic() - began_s)
+            elif self._hashes([name])[name] == inputs_hash:
+                passes[name] = Pass(inputs_hash, datetime.now(UTC).isoformat(timespec="milliseconds"), minutes)
             else:
-                print(f"=== {name} stays due, because the checkout changed while it ran")
-            self._store(passes)
+                print(f"=== {name} stays due, because its inputs changed while it ran")
+            write_records(self._file, {name: found._asdict() for name, found in passes.items()})
         print(self.table())
         if failed:
             print(f"failed: {' '.join(failed)}")
         return 1 if failed else 0
 
-    def _passes(self) -> dict[str, Pass]:
-        stored = json.loads(self._file.read_text()) if self._file.exists() else {}
-        return {name: Pass(**fields) for name, fields in stored.items()}
+    def _hashes(self, names: Sequence[str]) -> dict[str, str]:
+        """Returns the hash of the present inputs of each of these parts."""
+        checkout = Checkout(self._root, (file for part in self._parts.values() for file in part.files))
+        hashes = {}
+        for name in names:
+            # The interpreter's path differs between checkouts.
+            words = [word for word in self._parts[name].command if word != sys.executable]
+            hashes[name] = checkout.hash_of(self._parts[name].files, words)
+        return hashes
 
-    def _store(self, passes: Mapping[str, Pass]) -> None:
-        self._file.parent.mkdir(exist_ok=True)
-        unfinished = self._file.with_suffix(".new")
-        unfinished.write_text(json.dumps({name: each._asdict() for name, each in passes.items()}, indent=2) + "\n")
-        unfinished.replace(self._file)
+    def _passes(self) -> dict[str, Pass]:
+        """Returns the recorded passes of the parts that still exist."""
+        stored = json.loads(self._file.read_text())
+        return {name: Pass(**fields) for name, fields in stored.items() if name in self._parts}
+
+
+def write_records(file: Path, records: Mapping[str, object]) -> None:
+    """Replaces a committed JSON file. Each record has a line of its own, so that git can merge the file."""
+    lines = [f"{json.dumps(name)}: {json.dumps(records[name])}" for name in sorted(records)]
+    unfinished = file.with_suffix(".new")
+    unfinished.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    unfinished.replace(file)
 
 
 def call(command: Sequence[str], directory: Path) -> int:

@@ -1,41 +1,70 @@
 """``make test-long`` leaves no test out, and knows what has passed."""
 
-import re
+import shutil
 from collections import Counter
 from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
 from long import parts
-from long.runner import INTERRUPTED, Runner
+from long.inputs import PASSES_FILE
+from long.runner import INTERRUPTED, Part, Runner
 from support.repository import ROOT, git
 
 #: Each part notes that it ran, and then does what the file of its name says.
-COMMANDS = {name: ["sh", "-c", f"echo {name} >> .lab/ran; . .lab/{name}"] for name in ("a", "b", "c")}
+PARTS = {
+    name: Part(["sh", "-c", f"echo {name} >> .lab/ran; . .lab/{name}"], [file])
+    for name, file in {"a": "tests/e2e/test_a.py", "b": "tests/e2e/test_b.py", "c": "tests/arm/run.py"}.items()
+}
+FILES = {
+    ".gitignore": ".lab/",
+    ".lab/a": "",
+    ".lab/b": "",
+    ".lab/c": "",
+    PASSES_FILE: "{}",
+    "README.md": "",
+    "agent/main.py": "",
+    "benchmarks/api.py": "",
+    "deploy/constraints.txt": "",
+    "docs/guides/other.md": "",
+    "docs/runbooks/disk.md": "",
+    "tests/arm/boot.sh": "",
+    "tests/arm/machine.py": "",
+    "tests/arm/run.py": "import machine",
+    "tests/conftest.py": "",
+    "tests/e2e/test_a.py": "from support.shop import order",
+    "tests/e2e/test_b.py": "PAGES = 'docs/runbooks'",
+    "tests/golden/state.bin": "",
+    "tests/support/fake.py": "",
+    "tests/support/script.py": "",
+    "tests/support/shop.py": "def order():\n    from support import waiting",
+    "tests/support/waiting.py": "",
+    "tests/unit/test_quick.py": "from support import fake",
+}
 
 
-def test_every_file_of_tests_is_in_exactly_one_part() -> None:
-    run = Counter(word for command in parts.commands(1).values() for word in command if "/test_" in word)
-    files = {path for path in (ROOT / "tests").rglob("*.py") if re.fullmatch(r"test_.*|.*_test", path.stem)}
-    assert run == {str(path.relative_to(ROOT)): 1 for path in files}
+@pytest.fixture(scope="module")
+def files_by_part() -> dict[str, list[str]]:
+    return {name: list(part.files) for name, part in parts.all_parts().items()}
+
+
+def test_every_file_with_long_tests_is_in_exactly_one_part(files_by_part: dict[str, list[str]]) -> None:
+    runs = Counter(file for name in parts.PATTERNS for file in files_by_part[name])
+    # A mark in another module would hide its tests from the parts.
+    marking = git("grep", "--untracked", "-lE", r"mark\.long\b", "--", "tests", ":!tests/long").split()
+    assert set(runs.values()) == {1}
+    assert [file for file in marking if file not in runs and not file.endswith("/conftest.py")] == []
+    assert "tests/integration/test_proxy_repeats.py" in runs  # A fixture's parameters have the mark.
 
 
 @pytest.mark.parametrize("name", parts.PATTERNS)
-def test_each_part_has_long_tests_and_no_pattern_is_outdated(name: str) -> None:
-    files = [word for word in parts.commands(1)[name] if "/test_" in word]
-    assert any("mark.long" in (ROOT / file).read_text() for file in files)
+def test_no_pattern_is_outdated(name: str, files_by_part: dict[str, list[str]]) -> None:
     for pattern in parts.PATTERNS[name].split():
-        assert any(fnmatch(file, f"tests/{pattern}") for file in files), pattern
+        assert any(fnmatch(file, f"tests/{pattern}") for file in files_by_part[name]), pattern
 
 
-def test_the_programs_of_the_parts_exist() -> None:
-    assert all((ROOT / word).exists() for command in parts.PROGRAMS.values() for word in command if "/" in word)
-
-
-def commit(root: Path) -> None:
-    git("add", ".", root=root)
-    settings = ("-c", "user.name=Ann", "-c", "user.email=ann@example.org", "-c", "commit.gpgsign=false")
-    git(*settings, "commit", "--allow-empty", "--message=change", root=root)
+def test_the_files_of_the_parts_exist(files_by_part: dict[str, list[str]]) -> None:
+    assert [file for files in files_by_part.values() for file in files if not (ROOT / file).exists()] == []
 
 
 def ran(root: Path) -> str:
@@ -48,21 +77,28 @@ def ran(root: Path) -> str:
 @pytest.fixture
 def runner(tmp_path: Path) -> Runner:
     git("init", root=tmp_path)
-    (tmp_path / ".gitignore").write_text(".lab/\n")
-    (tmp_path / ".lab").mkdir()
-    for name in COMMANDS:
-        (tmp_path / ".lab" / name).touch()
-    commit(tmp_path)
-    return Runner(tmp_path, COMMANDS)
+    for name, text in FILES.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    git("add", ".", root=tmp_path)
+    return Runner(tmp_path, PARTS)
 
 
 def test_a_failure_stops_no_other_part_and_stays_due(runner: Runner, tmp_path: Path) -> None:
     (tmp_path / ".lab/b").write_text("exit 3")
     assert (runner.run(runner.due()), ran(tmp_path)) == (1, "a b c")
-    assert Runner(tmp_path, COMMANDS).due() == ["b"]
-    head = git("rev-parse", "HEAD", root=tmp_path)[:10]
-    rows = [row.split()[:3] for row in runner.table().splitlines()[1:]]
-    assert rows == [["a", "passed", head], ["b", "due", "never"], ["c", "passed", head]]
+    *rows, total = runner.table().splitlines()[1:]
+    assert [row.split()[:2] for row in rows] == [["a", "passed"], ["b", "due"], ["c", "passed"]]
+    assert total.startswith("1 of 3 parts are due.")
+
+
+def test_another_checkout_knows_what_is_due(
+    runner: Runner, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    runner.run(["a", "c"])
+    other = tmp_path_factory.mktemp("other") / "checkout"
+    shutil.copytree(tmp_path, other, ignore=shutil.ignore_patterns(".lab"))
+    assert Runner(other, PARTS).due() == ["b"]
 
 
 def test_a_part_that_fails_after_it_has_passed_is_due_again(runner: Runner, tmp_path: Path) -> None:
@@ -75,18 +111,48 @@ def test_an_interrupted_part_cleans_up_and_the_next_run_begins_with_it(runner: R
     (tmp_path / ".lab/b").write_text("kill -INT $PPID; sleep 0.4; echo cleaned >> .lab/ran")
     assert (runner.run(runner.due()), ran(tmp_path)) == (INTERRUPTED, "a b cleaned")
     assert runner.due() == ["b", "c"]
-    commit(tmp_path)
+    (tmp_path / "agent/main.py").write_text("changed = True")
     assert runner.due() == ["b", "c", "a"]
 
 
-def test_a_pass_counts_only_for_the_files_that_it_ran_with(runner: Runner, tmp_path: Path) -> None:
-    (tmp_path / "new.py").write_text("1")
-    runner.run(["a"])
-    assert "a" not in runner.due()
-    (tmp_path / "new.py").write_text("2")
-    assert "a" in runner.due()
-    (tmp_path / "new.py").unlink()
-    assert "a" in runner.due()
-    (tmp_path / ".lab/b").write_text("echo build/ >> .gitignore")
-    runner.run(["b"])
-    assert "b" in runner.due()
+@pytest.mark.parametrize(
+    ("changed", "due"),
+    [
+        ("agent/main.py", "a b c"),
+        ("agent/new.py", "a b c"),
+        ("deploy/constraints.txt", "a b c"),
+        ("tests/golden/state.bin", "a b c"),
+        ("tests/conftest.py", "a b"),
+        ("tests/e2e/test_a.py", "a"),
+        ("tests/support/waiting.py", "a"),
+        ("tests/support/script.py", "a"),
+        ("docs/runbooks/disk.md", "b"),
+        ("tests/arm/machine.py", "c"),
+        ("tests/arm/boot.sh", "c"),
+        ("tests/support/fake.py", ""),
+        ("tests/unit/test_quick.py", ""),
+        ("docs/guides/other.md", ""),
+        ("benchmarks/api.py", ""),
+        ("README.md", ""),
+    ],
+)
+def test_a_pass_holds_until_an_input_of_its_part_changes(
+    runner: Runner, tmp_path: Path, changed: str, due: str
+) -> None:
+    runner.run(runner.due())
+    with (tmp_path / changed).open("a") as file:
+        file.write("\n")
+    assert runner.due() == due.split()
+
+
+def test_a_deleted_file_and_another_command_make_a_part_due(runner: Runner, tmp_path: Path) -> None:
+    runner.run(runner.due())
+    assert Runner(tmp_path, PARTS | {"a": PARTS["a"]._replace(command=["true"])}).due() == ["a"]
+    (tmp_path / "tests/arm/machine.py").unlink()
+    assert runner.due() == ["c"]
+
+
+def test_a_part_whose_inputs_change_while_it_runs_stays_due(runner: Runner, tmp_path: Path) -> None:
+    (tmp_path / ".lab/a").write_text("echo >> agent/main.py")
+    (tmp_path / ".lab/b").write_text("echo >> README.md")
+    assert (runner.run(runner.due()), runner.due()) == (0, ["a"])
