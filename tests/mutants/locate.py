@@ -1,12 +1,13 @@
 """Finds the code and the tests of a safeguard, wherever their files are."""
 
 import ast
+import hashlib
 import re
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
-from safeguard import Edit
+from safeguard import Edit, Mutant
 
 ROOT = Path(__file__).resolve().parents[2]
 #: The directories that are imported as ``pyswarm.<directory>``.
@@ -28,7 +29,7 @@ def definitions(file: str) -> list[tuple[str, int, int]]:
 
     def walk(body: list[ast.stmt], prefix: str) -> Iterator[tuple[str, int, int]]:
         for node in body:
-            first = min(each.lineno for each in (node, *getattr(node, "decorator_list", ())))
+            first = _first_line(node)
             span = starts[first - 1], starts[node.end_lineno or first]
             match node:
                 case ast.ClassDef(name=name):
@@ -77,3 +78,46 @@ def find_test(test: str) -> str:
     if len(found) != 1:
         raise ValueError(f"{len(found)} tests are named {test}, not one")
     return f"{found[0]}{separator}{function}"
+
+
+def mutated(mutant: Mutant) -> dict[str, str]:
+    """Returns the changed sources by their files. Raises ValueError if a safeguard is not found."""
+    changed: dict[str, str] = {}
+    # The last edit comes first, so that the other offsets stay valid.
+    for (file, offset), edit in sorted(((find_code(edit), edit) for edit in mutant.edits), reverse=True):
+        text = changed.get(file, sources()[file])
+        changed[file] = text[:offset] + edit.new + text[offset + len(edit.old) :]
+    return changed
+
+
+def fingerprint(mutant: Mutant) -> str:
+    """Returns a hash of a mutant's edits, of the definitions that the mutant changes, and of its tests."""
+    texts = [repr(mutant.edits)]
+    for edit in mutant.edits:
+        file, _ = find_code(edit)
+        texts += [sources()[file][start:end] for name, start, end in definitions(file) if name == edit.where]
+    for test in mutant.tests:
+        file, _, function = find_test(test).partition("::")
+        texts.append(without_other_tests((ROOT / file).read_text(), function))
+    return hashlib.sha256(repr(texts).encode()).hexdigest()[:12]
+
+
+def without_other_tests(text: str, function: str) -> str:
+    """Returns the code of a test file on which one test depends: the test, and the file's fixtures, helpers and
+    constants. Returns the code of all tests if ``function`` is empty.
+    """
+    others = {name for name, _ in _statements(text) if function and name.startswith("test_")} - {function}
+    return "".join(code for name, code in _statements(text) if name not in others)
+
+
+@cache
+def _statements(text: str) -> list[tuple[str, str]]:
+    """Returns the name and the code of each statement of a module, apart from the imports."""
+    kept = (node for node in ast.parse(text).body if not isinstance(node, ast.Import | ast.ImportFrom))
+    lines = text.splitlines(keepends=True)
+    return [(getattr(node, "name", ""), "".join(lines[_first_line(node) - 1 : node.end_lineno])) for node in kept]
+
+
+def _first_line(node: ast.stmt) -> int:
+    """Returns the number of a statement's first line, which may be that of a decorator."""
+    return min(part.lineno for part in (node, *getattr(node, "decorator_list", ())))
