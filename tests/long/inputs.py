@@ -20,9 +20,11 @@ from itertools import accumulate
 from pathlib import Path, PurePosixPath
 
 from support.repository import git
+from support.seeds import FAILED_SEEDS
 
-#: The files in which the runs themselves record their results.
 PASSES_FILE, CAUGHT_MUTANTS_FILE = "tests/long/passes.json", "tests/mutants/caught.json"
+#: The files in which the runs themselves record their results.
+_RECORDS = {PASSES_FILE, CAUGHT_MUTANTS_FILE, FAILED_SEEDS}
 #: What is at the top of the repository, and is not a part of the product. Neither is any Markdown file.
 _NOT_PRODUCT = ("tests", "benchmarks", "docs", ".ci", ".links", ".gitignore", "LICENSE", "Makefile")
 
@@ -36,7 +38,7 @@ class Checkout:
     def __init__(self, root: Path, own_files: Iterable[str]) -> None:
         self._own_files = set(own_files)
         listed = git("ls-files", "--cached", "--others", "--exclude-standard", "-z", root=root).split("\0")
-        self._files = {name for name in listed if (root / name).is_file()} - {PASSES_FILE, CAUGHT_MUTANTS_FILE}
+        self._files = {name for name in listed if (root / name).is_file()} - _RECORDS
         self._content = cache(lambda name: (root / name).read_bytes())
 
     def inputs(self, own_files: Iterable[str]) -> set[str]:

@@ -1,5 +1,6 @@
 """The parts of ``make test-long``."""
 
+import re
 import sys
 from fnmatch import fnmatch
 from pathlib import Path
@@ -86,9 +87,9 @@ def all_parts() -> dict[str, Part]:
 
 
 def _may_have_long_tests(path: Path) -> bool:
-    """Returns whether a test file uses the mark ``long``, or a ``conftest.py`` above the file does."""
+    """Returns whether a test file or a ``conftest.py`` above the file uses the mark ``long`` or ``seeds``."""
     conftests = (folder / "conftest.py" for folder in path.parents if folder.is_relative_to(ROOT))
-    return any(file.exists() and "mark.long" in file.read_text() for file in (path, *conftests))
+    return any(file.exists() and re.search(r"mark\.(long|seeds)", file.read_text()) for file in (path, *conftests))
 
 
 def _part_of(path: Path) -> str:

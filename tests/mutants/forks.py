@@ -54,8 +54,8 @@ def run_tests(changed: Mapping[str, str], arguments: Sequence[str], limit_s: flo
             fork.join()
             return Outcome(False, [], f"{(folder / 'output').read_text()}\nno end within {limit_s:g} s")
         output = (folder / "output").read_text()
-    # A captured log line may begin with ERROR too.
-    failed = re.findall(r"^(?:FAILED|ERROR) (tests/\S+)", output, re.MULTILINE)
+    # A captured log line may begin with ERROR too. A file that cannot be imported is not a failed test.
+    failed = re.findall(r"^(?:FAILED|ERROR) (tests/\S+::\S+)", output, re.MULTILINE)
     return Outcome(fork.exitcode == 0, failed, output)
 
 

@@ -51,7 +51,7 @@ def files_by_part() -> dict[str, list[str]]:
 def test_every_file_with_long_tests_is_in_exactly_one_part(files_by_part: dict[str, list[str]]) -> None:
     runs = Counter(file for name in parts.PATTERNS for file in files_by_part[name])
     # A mark in another module would hide its tests from the parts.
-    marking = git("grep", "--untracked", "-lE", r"mark\.long\b", "--", "tests", ":!tests/long").split()
+    marking = git("grep", "--untracked", "-lE", r"mark\.(long|seeds)", "tests", ":!tests/support/seeds.py").split()
     assert set(runs.values()) == {1}
     assert [file for file in marking if file not in runs and not file.endswith("/conftest.py")] == []
     assert "tests/integration/test_proxy_repeats.py" in runs  # A fixture's parameters have the mark.
