@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-systemd test-ssh test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-api bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-api bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -104,15 +104,7 @@ test-upgrade: ## Upgrade swarms of the previous release under load, and an older
 	@deploy/setup.sh debian pipx
 	@$(PY) tests/upgrade/run.py $(ONLY)
 
-test-systemd: ## Test the Vagrant lab's installation, a reboot and the removal of pyswarm on hosts with systemd
-	@deploy/setup.sh debian
-	@$(PY) tests/systemd/run.py
-
-test-ssh: ## Test the commands that work over SSH, on three hosts behind NAT
-	@deploy/setup.sh debian
-	@$(PY) tests/systemd/over_ssh.py
-
-test-vagrant: box ## Run `vagrant up` with two emulated machines, and the checks of `test-systemd` on them
+test-vagrant: box ## Run `vagrant up` with two emulated machines, and check them as hosts with systemd
 	@deploy/setup.sh emulator libvirt vagrant
 	@$(PY) tests/vagrant/run.py
 

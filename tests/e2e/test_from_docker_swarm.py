@@ -1,4 +1,4 @@
-"""A real Docker Swarm moves in, and goes back. ``tests/systemd/takeover.py`` has the long form, over SSH."""
+"""A real Docker Swarm moves in, and goes back. ``tests/systemd/test_takeover.py`` does that over SSH."""
 
 from collections.abc import Iterator
 

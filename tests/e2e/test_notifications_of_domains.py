@@ -14,13 +14,13 @@ from typing import Any
 
 import pytest
 from pyroute2 import netns
-from support.env import require_binary, require_root, wait_until
+from support.env import wait_until
 from support.steps import step
 from support.usage import values
 from support.webhook_receiver import webhook_at
-from systemd.hosts import SWITCH, netns_of
+from systemd.hosts import DEBIAN_12, SWITCH, netns_of
 from systemd.laptop import Laptop, alias, laptop_and_servers
-from systemd.provider import INTERNET, PRIVATE_NETWORK, SUDO_USER, Debian12, Server, booting_again
+from systemd.provider import INTERNET, PRIVATE_NETWORK, SUDO_USER, Server, booting_again
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -140,9 +140,7 @@ def leaders_metrics(laptop: Laptop, servers: Sequence[Server]) -> str:
 
 @pytest.mark.timeout(2700)
 def test_outages_are_announced_once_and_deployments_and_reboots_never() -> None:
-    require_root()
-    require_binary("mmdebstrap", "busybox", "ssh")
-    with laptop_and_servers((Debian12,) * 3) as (laptop, servers), webhook() as (url, received):
+    with laptop_and_servers((DEBIAN_12,) * 3) as (laptop, servers), webhook() as (url, received):
         with step("swarm create, and compose up"):
             create_swarm(laptop, servers)
             laptop.sh(f"pyswarm notify add ops {url}")
@@ -193,9 +191,7 @@ def test_outages_are_announced_once_and_deployments_and_reboots_never() -> None:
 
 @pytest.mark.timeout(1800)
 def test_a_host_that_dies_during_a_rolling_reboot_is_announced_and_stops_the_reboots() -> None:
-    require_root()
-    require_binary("mmdebstrap", "busybox", "ssh")
-    with laptop_and_servers((Debian12,) * 3) as (laptop, servers), webhook() as (url, received):
+    with laptop_and_servers((DEBIAN_12,) * 3) as (laptop, servers), webhook() as (url, received):
         with step("swarm create"):
             create_swarm(laptop, servers)
             laptop.sh(f"pyswarm notify add ops {url}")

@@ -1,7 +1,7 @@
 """The README's cluster by hand and its way in on new servers work as they are written.
 
 ``swarm create`` needs hosts with systemd: its line runs on hosts in memory, in
-``tests/unit/cli/provision/test_commands.py``, and ``make test-ssh`` has real ones.
+``tests/unit/cli/provision/test_commands.py``, and ``tests/systemd`` has real ones.
 """
 
 import re

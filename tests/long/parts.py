@@ -30,17 +30,13 @@ PATTERNS = {
     "services": "e2e/*",
     "storage": "integration/*backup* integration/*volume* integration/*replica* integration/*standby*",
     "integration": "integration/*",
+    "installed": "systemd/*",
     "simulated": "*",
 }
 #: The parts that are programs of their own.
 PROGRAMS = {
     "upgrade": [sys.executable, "tests/upgrade/run.py", "three-managers", "one-manager"],
     "upgrade-data": [sys.executable, "tests/upgrade/run.py", "volumes", "older-volumes", "restores"],
-    "upgrade-older": [sys.executable, "tests/upgrade/run.py", "older-swarm"],
-    "systemd": [sys.executable, "tests/systemd/run.py"],
-    "ssh": [sys.executable, "tests/systemd/over_ssh.py"],
-    "takeover": [sys.executable, "tests/systemd/takeover.py", "--engine=26", "--kill"],
-    "takeover-locked": [sys.executable, "tests/systemd/takeover.py", "--engine=28", "--autolock"],
     "fuzz": [sys.executable, "tests/fuzz/run.py"],
     "inject": [sys.executable, "tests/injection/run.py", "--seconds=600", "1", "2", "3"],
     "soak": [sys.executable, "tests/soak/run.py"],

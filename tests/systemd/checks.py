@@ -1,4 +1,4 @@
-"""The checks that ``make test-systemd`` and ``make test-vagrant`` run on a provisioned manager and worker."""
+"""The checks that ``test_provisioning.py`` and ``make test-vagrant`` run on a provisioned manager and worker."""
 
 import json
 from collections.abc import Callable

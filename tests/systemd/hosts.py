@@ -9,15 +9,15 @@ import shutil
 import socket
 import subprocess
 import tomllib
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from pyroute2 import netns
 from support.dependencies import CONSTRAINTS, FOR_BUILD, FOR_CAPTURE
-from support.env import wait_until
+from support.env import require_binary, require_root, wait_until
 from support.steps import step
 from systemd.wheels import fetch_wheels
 
@@ -26,12 +26,30 @@ HERE = ROOT / "tests" / "systemd"
 #: Keeps the runs of two checkouts apart, as for labs.
 PREFIX = os.environ.get("PYSWARM_LAB_PREFIX", "")
 SWITCH = f"psw{PREFIX}sd"
+#: Holds what hosts are made from, and their disks. A host's list of mounts shows this path, so it has none of the
+#: names that are looked for after pyswarm's removal.
+CACHE = Path("/var/tmp/debian-hosts")
 #: Without its own, a bridge takes that of a port, and changes it when that host is switched off.
 _SWITCH_MAC = "02:00:00:00:00:01"
 _COMMANDS_PORT = 99
 ENGINE_PACKAGES = ("docker.io", "apparmor", "ca-certificates")
+#: What a rented server has. It has neither an engine nor Python.
+_FRESH_PACKAGES = ("openssh-server", "sudo")
+#: Installs the Debian packages that pyswarm needs. As after ``install.sh``, only the engine starts with the host.
+_EQUIP = """
+DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $(cat /srv/later) 2>&1
+systemctl disable -q etcd haproxy
+"""
+#: Makes the image ``busybox`` from /srv/image. It has the same ID on all hosts, which a takeover requires.
+_IMPORT_BUSYBOX = """
+cd /srv/image && chroot . /bin/busybox --install -s /bin && mkdir -m 1777 tmp &&
+tar --sort=name --mtime=@0 --owner=0 --group=0 -c . | docker import --change 'CMD ["sh"]' - busybox
+"""
 #: A file of these makes no difference to who installs pyswarm from a clone.
 NOT_CLONED = shutil.ignore_patterns(".*", "tokens", "__pycache__")
+
+
+_Host = TypeVar("_Host", bound="Container")
 
 
 class Board(NamedTuple):
@@ -45,38 +63,50 @@ class Board(NamedTuple):
 PC = Board("qemu-system-x86_64", "q35", "ttyS0")
 
 
+class System(NamedTuple):
+    """What a host's disk has at the first boot: a release of Debian, either fresh or with the Debian packages that
+    pyswarm needs. Each release is made once for all runs.
+    """
+
+    suite: str
+    is_fresh: bool = False
+
+    def root(self) -> Path:
+        """Returns the root folder, and makes it unless it has what this clone depends on."""
+        require_root()
+        require_binary("mmdebstrap", "busybox")
+        folder = CACHE / self.suite
+
+        def make() -> None:
+            make_root(folder, self.suite, *_FRESH_PACKAGES)
+            run("cp", "-a", f"{folder}/root", f"{folder}/equipped")
+            # No service that a package starts can outlive these namespaces.
+            unshare = ("unshare", "--net", "--pid", "--fork", "--mount-proc", f"--root={folder}/equipped")
+            run(*unshare, "sh", "-ec", _EQUIP)
+
+        make_once(folder, make, *_FRESH_PACKAGES, _EQUIP, (HERE / "root.sh").read_text())
+        return folder / ("root" if self.is_fresh else "equipped")
+
+
+DEBIAN_12, FRESH_DEBIAN_12 = System("bookworm"), System("bookworm", is_fresh=True)
+DEBIAN_13, FRESH_DEBIAN_13 = System("trixie"), System("trixie", is_fresh=True)
+
+
 class Container:
     """A host of namespaces, like a system container. ``start`` again after ``shut_down`` is a reboot."""
 
     #: How long a step on the host may take.
     limit_s = 60.0
-    #: Where what hosts of this kind are made from is kept.
-    folder = Path("/var/tmp/systemd-hosts")  # none of the names that are looked for at the end
-    #: Debian's release, and the packages that such hosts have before pyswarm is installed.
-    suite = "bookworm"
-    packages: tuple[str, ...] = ENGINE_PACKAGES
 
-    def __init__(self, name: str, address: str) -> None:
+    def __init__(self, name: str, address: str, system: System) -> None:
         self.name = name
         self.address = address
+        self._root = system.root()
+        self._disk = CACHE / f"disk-{PREFIX}{name}"
+        shutil.rmtree(self._disk, ignore_errors=True)  # a run that was killed leaves its disks
         self._netns = f"{SWITCH}-{name}"
         self._cgroup = Path(run("findmnt", "-nf", "-t", "cgroup2", "-o", "TARGET").strip()) / self._netns
         self._plug_in()
-
-    @classmethod
-    def ensure_folder(cls) -> None:
-        """Makes the folder, unless it has what this clone depends on."""
-        make_once(cls.folder, cls.make_folder, *cls.inputs())
-
-    @classmethod
-    def inputs(cls) -> tuple[str, ...]:
-        """What decides the folder's content, apart from pyswarm's dependencies."""
-        return (cls.suite, *cls.packages, (HERE / "root.sh").read_text())
-
-    @classmethod
-    def make_folder(cls) -> None:
-        """Makes what all hosts of this kind start from. Debian's packages come from its archive."""
-        make_root(cls.folder, cls.suite, *cls.packages)
 
     def start(self) -> None:
         """Starts the host, and returns once all its units are started."""
@@ -91,18 +121,22 @@ class Container:
         """Returns once all units on the host are started."""
 
         def is_up() -> bool:
-            if self._process.poll() is not None:
-                raise SystemExit(f"{self.name} ended while it booted: see {self.folder}")
+            assert self._process.poll() is None, f"{self.name} has ended while it booted"
             return self.sh("systemctl is-system-running 2>&1", check=False).strip() in ("running", "degraded")
 
-        wait_until(is_up, self.limit_s, "it is up")
+        wait_until(is_up, self.limit_s, f"{self.name} is up")
         failed = self.sh("systemctl --failed --no-legend")
         assert not failed, failed
 
     def shut_down(self) -> None:
         """Shuts the host down as its power button does."""
         self.sh("systemctl poweroff 2>&1", check=False)
-        self._process.wait(self.limit_s)
+        wait_until(lambda: self.has_shut_down, self.limit_s, f"{self.name} is off")
+
+    @property
+    def has_shut_down(self) -> bool:
+        """Whether the first process has ended. In a PID namespace, that is all that a reboot does."""
+        return self._process.poll() is not None
 
     def _kill(self) -> None:
         if hasattr(self, "_process") and self._process.poll() is None:
@@ -118,7 +152,7 @@ class Container:
             run("ip", "-n", self._netns, "link", "set", device, "up")
 
     def _boot(self) -> subprocess.Popen[bytes]:
-        boot = [str(HERE / "boot.sh"), str(self.folder / "root"), str(self.folder / self.name), self.name]
+        boot = [str(HERE / "boot.sh"), str(self._root), str(self._disk), self.name]
         enter = ["nsenter", f"--net=/run/netns/{self._netns}"]
         self._remove_cgroup()
         return subprocess.Popen([*enter, *boot, str(self._cgroup)], stdin=subprocess.DEVNULL)
@@ -147,17 +181,39 @@ class Container:
         """Where this machine finds a file of the host, while that runs."""
         return Path(f"/proc/{self._first}/root{path}")
 
-    def install(self) -> None:
-        """Returns once pyswarm runs on the host, installed from a copy of this clone in /pyswarm."""
-        shutil.copytree(ROOT, self.path("/pyswarm"), ignore=NOT_CLONED)
-        print(self.sh("/pyswarm/deploy/install.sh --with-packages 2>&1"), flush=True)
+    def import_busybox(self) -> None:
+        """Gives the host's engine the image ``busybox``, whose files stay in /srv/image."""
+        self.path("/srv/image/bin").mkdir(parents=True)
+        shutil.copy(str(shutil.which("busybox")), self.path("/srv/image/bin"))
+        self.sh(_IMPORT_BUSYBOX)
 
     def remove(self) -> None:
         """Ends the host and deletes what it stored."""
         self._kill()  # its first process, and with it all others, ends too
         self._remove_cgroup()
         run("ip", "netns", "del", self._netns, check=False)  # a server that is switched off has none
-        shutil.rmtree(self.folder / self.name, ignore_errors=True)
+        shutil.rmtree(self._disk, ignore_errors=True)
+
+
+@contextmanager
+def running(hosts: Iterable[_Host]) -> Iterator[list[_Host]]:
+    """Boots the hosts side by side. At the end, prints the last lines of each daemon's log, which pytest shows for
+    a failed test, and removes the hosts.
+    """
+
+    def print_log(host: Container) -> None:
+        print(f"--- {host.name}", host.sh("journalctl --no-pager -n 60 -u pyswarmd", check=False), sep="\n")
+
+    with ExitStack() as stack:
+        started = []
+        for host in hosts:
+            stack.callback(host.remove)
+            host.power_on()
+            stack.callback(print_log, host)
+            started.append(host)
+        for host in started:
+            host.wait_for_units()
+        yield started
 
 
 def preinstall(disk: Path) -> None:
@@ -252,5 +308,9 @@ def netns_of(name: str) -> Iterator[None]:
 
 def run(*command: str, check: bool = True) -> str:
     """Returns what a command on this machine prints."""
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, check=check)
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, check=check)
+    except subprocess.CalledProcessError as failure:
+        failure.add_note(failure.output)
+        raise
     return done.stdout

@@ -4,18 +4,22 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from support.dependencies import INTEL_MAC
-from systemd.hosts import NOT_CLONED, PREFIX, ROOT, make_once, run
+from support.env import require_binary, require_root
+from systemd.hosts import CACHE, NOT_CLONED, PREFIX, ROOT, System, make_once, run, running
 from systemd.provider import INTERNET, Server, provider
 from systemd.wheels import fetch_wheels, requirements
 
-_WHEELS = Path(f"/var/tmp/{PREFIX}ssh-hosts/laptop")
+_WHEELS = CACHE / "wheels-of-laptop"
 _COMMAND_TIMEOUT_S = 1200
+_SHOWN_CHARACTERS = 4000
 
 
 class Laptop:
@@ -35,22 +39,19 @@ class Laptop:
             f'#!/bin/sh\necho "$*" >>{home}/ssh.log\nexec {shutil.which("ssh")} -F {home}/ssh_config "$@"\n'
         )
         (home / "bin/ssh").chmod(0o755)
+        (home / "venv").symlink_to(_installed_client())
+        (home / "bin/pyswarm").symlink_to(home / "venv/bin/pyswarm")
 
-    def install_client(self) -> None:
-        """Installs this clone as pipx does, with an Intel Mac's dependencies, and deletes the source."""
-        python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
-        make_once(_WHEELS, lambda: fetch_wheels(_WHEELS, python_version, **INTEL_MAC), python_version)
-        source = shutil.copytree(ROOT, self.home / "source", ignore=NOT_CLONED)
-        run(sys.executable, "-m", "venv", "--without-pip", f"{self.home}/venv")
-        pip = (sys.executable, "-m", "pip", "--isolated", "--python", f"{self.home}/venv/bin/python", "install")
-        for wanted in (requirements(**INTEL_MAC), ("--no-deps", str(source))):
-            run(*pip, "-q", "--no-compile", "--no-index", f"--find-links={_WHEELS}", *wanted)
-        shutil.rmtree(source)
-        (self.home / "bin/pyswarm").symlink_to(self.home / "venv/bin/pyswarm")
-
-    def client_file(self, path: str) -> Path:
-        """A file of the installed client, such as ``common/version.py``."""
-        return next(self.home.glob("venv/lib/*/site-packages/pyswarm")) / path
+    @contextmanager
+    def client_of_version(self, version: str) -> Iterator[None]:
+        """Gives the client another version number, so that it takes the hosts' release for an earlier release."""
+        file = next(self.home.glob("venv/lib/*/site-packages/pyswarm/common/version.py"))
+        original = file.read_text()
+        file.write_text(f'VERSION = "{version}"\n')
+        try:
+            yield
+        finally:
+            file.write_text(original)
 
     def rent(self, server: Server) -> None:
         """Gives a server the laptop's key. Only SSH knows the server's name, as an alias."""
@@ -74,12 +75,16 @@ class Laptop:
         )
 
     def sh(self, command: str, stdin: str = "", code: int = 0) -> str:
-        """Returns all that a command prints, which has to end with the exit code."""
+        """Returns all that a command prints, which has to end with the exit code. The test's output gets a
+        transcript.
+        """
+        print(f"{time.strftime('%X')} $ {command.strip().splitlines()[0]}", flush=True)
         with self.start(command) as process:
             try:
                 output = process.communicate(stdin, _COMMAND_TIMEOUT_S)[0]
             finally:
                 process.kill()
+        print(output[-_SHOWN_CHARACTERS:], flush=True)
         assert process.returncode == code, f"{command}: exit code {process.returncode}\n{output}"
         return output
 
@@ -89,20 +94,31 @@ def alias(server: Server) -> str:
     return f"rented-{server.name}"
 
 
+@cache
+def _installed_client() -> Path:
+    """Installs this clone as pipx does, with an Intel Mac's dependencies and without the source, and returns the
+    Python environment. All laptops of a run share that environment.
+    """
+    python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
+    make_once(_WHEELS, lambda: fetch_wheels(_WHEELS, python_version, **INTEL_MAC), python_version)
+    environment = CACHE / f"client-{PREFIX}"
+    run(sys.executable, "-m", "venv", "--clear", "--without-pip", str(environment))
+    pip = (sys.executable, "-m", "pip", "--isolated", "--python", f"{environment}/bin/python", "install")
+    with TemporaryDirectory() as scratch:
+        source = shutil.copytree(ROOT, f"{scratch}/source", ignore=NOT_CLONED)
+        for wanted in (requirements(**INTEL_MAC), ("--no-deps", source)):
+            run(*pip, "-q", "--no-compile", "--no-index", f"--find-links={_WHEELS}", *wanted)
+    return environment
+
+
 @contextmanager
-def laptop_and_servers(kinds: Sequence[type[Server]]) -> Iterator[tuple[Laptop, list[Server]]]:
-    """Starts a server of each kind, and removes everything at the end."""
-    for kind in kinds:
-        kind.ensure_folder()
-    with provider(), TemporaryDirectory(dir="/var/tmp") as home, ExitStack() as stack:
-        servers = []
-        for position, kind in enumerate(kinds):
-            servers.append(kind(f"h{position + 1}", position))
-            stack.callback(servers[-1].remove)
-            servers[-1].power_on()
+def laptop_and_servers(systems: Sequence[System]) -> Iterator[tuple[Laptop, list[Server]]]:
+    """Starts a server with each system, and removes everything at the end."""
+    require_root()
+    require_binary("ssh")
+    with provider(), TemporaryDirectory(dir="/var/tmp") as home:
         laptop = Laptop(Path(home))
-        laptop.install_client()
-        for server in servers:
-            server.wait_for_units()
-            laptop.rent(server)
-        yield laptop, servers
+        with running(Server(position, system) for position, system in enumerate(systems)) as servers:
+            for server in servers:
+                laptop.rent(server)
+            yield laptop, servers

@@ -13,10 +13,9 @@ import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 from threading import Event, Thread
 
-from systemd.hosts import PREFIX, SWITCH, Container, netns_of, run, switch
+from systemd.hosts import SWITCH, Container, System, netns_of, run, switch
 
 #: The network namespace of the servers' customer.
 INTERNET = f"{SWITCH}-internet"
@@ -58,17 +57,12 @@ _DISABLE_ROOT = (
 
 
 class Server(Container):
-    """A rented host: it has an SSH server and sudo, and neither an engine nor Python."""
+    """A rented host, with an SSH server and sudo. The first is called h1."""
 
-    packages = ("openssh-server", "sudo")
-
-    def __init_subclass__(cls) -> None:
-        cls.folder = Path(f"/var/tmp/{PREFIX}ssh-hosts/{cls.suite}")
-
-    def __init__(self, name: str, position: int) -> None:
+    def __init__(self, position: int, system: System) -> None:
         number = _SERVER_NUMBERS[position]
         self.public_address = f"{PUBLIC_NETWORK}.{number}"
-        super().__init__(name, f"{PRIVATE_NETWORK}.{number}")
+        super().__init__(f"h{position + 1}", f"{PRIVATE_NETWORK}.{number}", system)
 
     def _plug_in(self) -> None:
         super()._plug_in()
@@ -107,11 +101,6 @@ class Server(Container):
         self._plug_in()
         super().start()
 
-    @property
-    def has_shut_down(self) -> bool:
-        """In a PID namespace, a reboot only ends the first process."""
-        return self._process.poll() is not None
-
 
 @contextmanager
 def booting_again(servers: Sequence[Server]) -> Iterator[list[str]]:
@@ -133,14 +122,6 @@ def booting_again(servers: Sequence[Server]) -> Iterator[list[str]]:
     finally:
         done.set()
         watcher.join()
-
-
-class Debian12(Server):
-    suite = "bookworm"
-
-
-class Debian13(Server):
-    suite = "trixie"
 
 
 class _Neighbour(BaseHTTPRequestHandler):

@@ -40,7 +40,6 @@ def reboot_all(laptop: Laptop, servers: Sequence[Server], unlock_key: str) -> li
             try:
                 with booting_again(servers) as booted:
                     said = laptop.sh("pyswarm node reboot --all", unlock_key)
-                print(said, flush=True)
                 seen = json.loads(visitor.communicate("", 60)[0])
             finally:
                 visitor.kill()

@@ -2,7 +2,7 @@
 # Makes the root folder of Debian hosts that run systemd and reach no package archive.
 #   root.sh FOLDER SUITE [PACKAGE...]
 # apt has the archive's real lists, with backports as on Debian's cloud images. What pyswarm needs, and is not among the
-# packages, waits in its cache. An engine that is among them gets busybox for an image.
+# packages, waits in its cache, and /srv/later lists it. An engine that is among them gets busybox for an image.
 set -euo pipefail
 folder=$1 suite=$2
 shift 2
@@ -17,6 +17,7 @@ mmdebstrap --variant=minbase --include="$(IFS=,; echo "${base[*]}")" \
   --aptopt='Apt::Install-Recommends "false"' --dpkgopt=force-unsafe-io --setup-hook="$backports" \
   --customize-hook='chroot "$1" apt-get -y --download-only install '"${later[*]}" \
   --skip=cleanup/apt "$suite" "$root"
+echo "${later[*]}" >"$root/srv/later"
 
 # `apt-get update` fails at once, and keeps the lists.
 : >"$root/etc/resolv.conf"

@@ -67,7 +67,7 @@ def bring_up(vagrant: Vagrant, manager: VagrantMachine, worker: VagrantMachine) 
 
 
 def use(vagrant: Vagrant, manager: VagrantMachine, worker: VagrantMachine) -> None:
-    """Runs a service and the checks of ``make test-systemd``, whose reboot is one of the whole lab here."""
+    """Runs a service and the checks of ``systemd/checks.py``, whose reboot is one of the whole lab here."""
 
     def halt_and_resume() -> None:
         manager.log_out()

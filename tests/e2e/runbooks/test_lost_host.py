@@ -50,7 +50,7 @@ def test_the_services_of_a_dead_host_continue_with_their_data(swarm: CreatedSwar
     wait_until(lambda: swarm.get("/nodes/h3")["Status"]["State"] == "down", 60, "h3 is down")
     page.run("pyswarm node rm")
     page.wait("pyswarm status")
-    page.leave_out("pyswarm node add", "it needs systemd, which tests/systemd/over_ssh.py has")
+    page.leave_out("pyswarm node add", "it needs systemd, which tests/systemd/test_over_ssh.py has")
 
 
 def status(swarm: CreatedSwarm) -> str:

@@ -1,4 +1,4 @@
-"""What ``swarm create``, ``node add`` and ``swarm upgrade`` do to which host. ``make test-ssh`` has real hosts."""
+"""What ``swarm create``, ``node add`` and ``swarm upgrade`` do to which host. ``tests/systemd`` has real hosts."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What ``node reboot`` does in which order, and what it leaves behind. ``make test-ssh`` has real hosts."""
+"""What ``node reboot`` does in which order, and what it leaves behind. ``tests/systemd`` has real hosts."""
 
 import signal
 from collections.abc import Callable

@@ -1,38 +1,29 @@
-"""The part ``takeover`` of ``make test-long``: from a laptop, a real Docker Swarm on rented servers moves in, goes
-back, and moves in again. It has PostgreSQL and Traefik besides the services of ``support/takeover_story.py``.
-
-    takeover.py [--engine 26|28] [--hosts N] [--autolock] [--kill]
-
-With ``--kill``, the client is killed in each step of both directions in turn, and then run again.
+"""From a laptop, a real Docker Swarm on rented servers moves in, and goes back. It has PostgreSQL and Traefik
+besides the services of ``support/takeover_story.py``.
 """
 
-import argparse
 import os
 import shlex
 import shutil
 import signal
-import sys
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "deploy"))
-
+import pytest
 from lab import programs
 from support import conda_forge, debian_image, postgres
 from support.docker_swarm import ENDPOINT_MODE, PUBLISH_MODE
 from support.env import wait_until
-from support.steps import step
 from support.takeover_story import Story
+from systemd.hosts import DEBIAN_13, FRESH_DEBIAN_13
 from systemd.laptop import Laptop, alias, laptop_and_servers
-from systemd.provider import SUDO_USER, Debian13, Server
+from systemd.provider import SUDO_USER, Server
 
 from pyswarm.cli.provision.takeover.record import WAY_IN, Step
 
-_INSTALL_ENGINE = """
-DEBIAN_FRONTEND=noninteractive apt-get install -y -qq docker.io docker-cli apparmor python3 >/dev/null 2>&1
-mkdir -p /srv/image/bin && mv /srv/busybox /srv/image/bin/ && /srv/image/bin/busybox --install /srv/image/bin
-"""
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+
+_INSTALL_ENGINE = "DEBIAN_FRONTEND=noninteractive apt-get install -y -qq docker.io docker-cli apparmor python3"
 _TRAEFIK = (
     "/loader /traefik --entrypoints.web.address=:80 --providers.swarm.exposedByDefault=false "
     "--providers.swarm.network=shared --providers.swarm.refreshSeconds=2"
@@ -42,28 +33,36 @@ _TRAEFIK = (
 class Site:
     """The laptop, the servers, and what the user does with them."""
 
-    def __init__(self, laptop: Laptop, servers: list[Server], *, kills: bool) -> None:
-        self.laptop, self.servers, self.kills = laptop, {server.name: server for server in servers}, kills
+    def __init__(self, laptop: Laptop, servers: list[Server]) -> None:
+        self.laptop, self.servers = laptop, {server.name: server for server in servers}
         self.first, self.last = servers[0], servers[-1]
         self.story = Story(lambda host, script: self.servers[host].sh(f"set -e\n{script}"), list(self.servers))
         self.hosts = " ".join(f"{SUDO_USER}@{alias(server)}" for server in servers)
         self.key = ""
         self.rows = 0
 
-    def install_engine(self, server: Server, version: str) -> None:
-        shutil.copy(str(shutil.which("busybox")), server.path("/srv/busybox"))
-        server.sh(_INSTALL_ENGINE)
+    def set_up(self, engine: str, *, autolock: bool) -> None:
+        """Starts a Docker Swarm with that version of the engine, and its applications with their first data."""
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda server: self.prepare_engine(server, engine), self.servers.values()))
+        self.form_docker_swarm(autolock=autolock)
+        self.story.set_up()
+        self.start_applications()
+        self.story.remember()
+        self.write("docker")
+
+    def prepare_engine(self, server: Server, version: str) -> None:
+        """Replaces the engine of Debian 13 unless it has that version, and imports the services' image."""
         if version != "26":
             server.sh("systemctl stop docker.socket docker containerd")
-            programs.chosen(programs.ENGINE, version)
-            for program in Path(__file__).parents[2].glob(".lab/packages/engine-sid/usr/*bin/*"):
+            (unpacked,) = programs.chosen(programs.ENGINE, version)
+            assert unpacked is not None
+            for program in unpacked.glob("usr/*bin/*"):
                 if program.is_file() and (path := server.sh(f"command -v {program.name}", check=False).strip()):
                     shutil.copy(program, server.path(path))
             server.sh("systemctl start docker")
         assert server.sh("docker version -f '{{.Server.Version}}'").startswith(version)
-        # A takeover refuses hosts that have different images of one name.
-        pack = "tar --sort=name --mtime=@0 --owner=0 --group=0 -C /srv/image -c ."
-        server.sh(f"mkdir -m 1777 /srv/image/tmp && {pack} | docker import - busybox")
+        server.import_busybox()
 
     def form_docker_swarm(self, *, autolock: bool) -> None:
         """All hosts but the last are managers. The provider's network is where Docker's default pool begins."""
@@ -112,6 +111,8 @@ class Site:
 
     def check(self) -> None:
         self.story.check()
+        if self.key:
+            assert self.story.ask("swarm unlock-key -q").strip() == self.key
         assert self.sql("select count(*) from orders") == f"{self.rows}\n"
         fetch = (
             f"import urllib.request as u; print(u.urlopen('http://{self.first.public_address}', timeout=3).read())"
@@ -119,9 +120,9 @@ class Site:
         command = f'venv/bin/python -c "{fetch}" 2>&1 || true'
         wait_until(lambda: "web" in self.laptop.sh(command), 60, "Traefik routes to web", 1.0)
 
-    def run(self, command: str, killed_in: list[Step]) -> str:
+    def run(self, command: str, killed_in: Sequence[Step]) -> str:
         """Runs a command until it succeeds, after it was killed in each of these steps."""
-        for killed in killed_in if self.kills else ():
+        for killed in killed_in:
             with self.laptop.start(f"echo '{self.key}' | {command}") as process:
                 assert process.stdout is not None
                 said = ""
@@ -135,27 +136,30 @@ class Site:
             print(f"killed while {killed.value}", flush=True)
             if killed is Step.COPY:
                 self.story.check_traffic()
-        said = self.laptop.sh(command, self.key)
-        print(said, flush=True)
-        return said
+        return self.laptop.sh(command, self.key)
 
-    def take_over(self, killed_in: list[Step]) -> None:
+    def take_over(self, killed_in: Sequence[Step] = ()) -> None:
         said = self.run(f"pyswarm swarm create --move-in --yes {self.hosts}", killed_in)
         assert "Traffic between containers is encrypted." in said
         assert "Volumes are backed up every" in said
         self.story.client = "pyswarm"
-        if self.key:
-            assert self.first.sh("pyswarm swarm unlock-key -q").strip() == self.key
+        self.check()
 
-    def undo(self) -> None:
-        steps = [step for step in Step if step not in (*WAY_IN, Step.UNDONE)]
-        self.run(f"pyswarm swarm move-in undo --yes {self.hosts if self.kills else ''}", steps)
+    def undo(self, killed_in: Sequence[Step] = ()) -> None:
+        """Goes back to Docker Swarm. Only after an interruption does the command need the hosts' names."""
+        self.run(f"pyswarm swarm move-in undo --yes {self.hosts if killed_in else ''}", killed_in)
         self.story.client = "docker"
+        self.check()
+
+    def work_in_pyswarm(self) -> None:
+        """Finds the notice of the unfinished move, deploys the stack again, and writes data."""
+        assert "swarm move-in finish" in self.status()
+        self.story.check_deploy_restarts_nothing()
+        self.write("pyswarm")
 
     def status(self) -> str:
         """Returns the report of ``status``, whose exit code does not tell an unhealthy swarm from a failure."""
         said = self.laptop.sh("pyswarm status || true")
-        print(said, flush=True)
         assert "The swarm is " in said, f"status has given no report: {said}"
         return said
 
@@ -166,52 +170,40 @@ class Site:
         self.first.sh(f"{create} --name slow --mode replicated-job --stop-grace-period 1s busybox sleep 600")
         some = self.hosts.rpartition(" ")[0]
         said = self.laptop.sh(f"pyswarm swarm create --move-in --dry-run {some}", code=1)
-        print(said, flush=True)
         for text in (f"node {self.last.name} ", "service odd: invalid constraint", "job slow has not ended"):
             assert f"error: {text}" in said, said
         self.first.sh("docker service rm odd slow")
         assert not any(each.sh("ls /opt /var/lib | grep pyswarm", check=False) for each in self.servers.values())
 
 
-def tell(site: Site, options: argparse.Namespace) -> None:
-    """Does what a user does, and checks the results."""
-    with step("Docker Swarm runs"), ThreadPoolExecutor() as pool:
-        list(pool.map(lambda server: site.install_engine(server, options.engine), site.servers.values()))
-        site.form_docker_swarm(autolock=options.autolock)
-        site.story.set_up()
-        site.start_applications()
-        site.story.remember()
-        site.write("docker")
-    with step("a dry run names all obstacles"):
-        site.check_dry_run()
-    with step("swarm create --move-in"):
-        site.take_over(list(WAY_IN[:-1]))
-        site.check()
-        said = site.status()
-        assert "swarm move-in finish" in said, said
-    with step("the stack is deployed again"):
-        site.story.check_deploy_restarts_nothing()
-        site.write("pyswarm")
-    with step("swarm move-in undo"):
-        site.undo()
-        site.check()
-        site.write("back")
-    with step("swarm create --move-in, again"):
-        site.take_over([])
-        site.check()
-    with step("swarm move-in finish"):
-        site.laptop.sh("pyswarm swarm move-in finish --yes")
-        # The leader may reuse its last report for a moment.
-        wait_until(lambda: "move-in" not in site.status(), 30, "the notice is gone", 1.0)
-        assert not any(each.sh("ls /var/lib | grep move-in", check=False) for each in site.servers.values())
+@pytest.fixture
+def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    """Four servers, whose systems are the parameter."""
+    with laptop_and_servers(request.param) as (laptop, servers):
+        yield Site(laptop, servers)
 
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--engine", choices=("26", "28"), default="26")
-    parser.add_argument("--hosts", type=int, default=4)
-    parser.add_argument("--autolock", action="store_true")
-    parser.add_argument("--kill", action="store_true")
-    given = parser.parse_args()
-    with laptop_and_servers([Debian13] * given.hosts) as (laptop, servers):
-        tell(Site(laptop, servers, kills=given.kill), given)
+@pytest.mark.parametrize("site", [(FRESH_DEBIAN_13, *[DEBIAN_13] * 3)], indirect=True, ids=["engine-26"])
+def test_a_client_that_is_killed_in_each_step_moves_in_goes_back_and_moves_in_for_good(site: Site) -> None:
+    # This server has only an engine, so the move installs Debian's packages beside a running Docker Swarm.
+    site.first.sh(_INSTALL_ENGINE)
+    site.set_up("26", autolock=False)
+    site.check_dry_run()
+    site.take_over(killed_in=WAY_IN[:-1])
+    site.work_in_pyswarm()
+    site.undo(killed_in=[step for step in Step if step not in (*WAY_IN, Step.UNDONE)])
+    site.write("back")
+    site.take_over()
+
+    site.laptop.sh("pyswarm swarm move-in finish --yes")
+    # The leader may reuse its last report for a moment.
+    wait_until(lambda: "move-in" not in site.status(), 30, "the notice is gone", 1.0)
+    assert not any(server.sh("ls /var/lib | grep move-in", check=False) for server in site.servers.values())
+
+
+@pytest.mark.parametrize("site", [[DEBIAN_13] * 4], indirect=True, ids=["engine-28"])
+def test_a_locked_swarm_moves_in_and_goes_back_with_its_unlock_key(site: Site) -> None:
+    site.set_up("28", autolock=True)
+    site.take_over()
+    site.work_in_pyswarm()
+    site.undo()

@@ -1,7 +1,5 @@
-"""``make test-ssh``: from a laptop, three rented servers become a swarm that runs ``examples/shop``, and that
-answers while the first is off. Then a host is added, and all are upgraded and rebooted.
-
-With the argument ``reboot``, the swarm is only created and rebooted.
+"""From a laptop, three rented servers become a swarm that runs ``examples/shop``, and that answers while the first
+is off. Then a host is added, and all are upgraded and rebooted.
 """
 
 import json
@@ -9,23 +7,22 @@ import os
 import re
 import shutil
 import signal
-import sys
-import time
+from collections.abc import Iterator
 from functools import partial
 from itertools import product
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
+import pytest
 from support import debian_image
 from support.env import wait_until
-from support.steps import step
-from systemd.hosts import ROOT
+from systemd.hosts import DEBIAN_12, FRESH_DEBIAN_12, FRESH_DEBIAN_13, ROOT
 from systemd.laptop import Laptop, alias, laptop_and_servers
-from systemd.provider import NEIGHBOUR_BYTES, NEIGHBOURS, PUBLIC_NETWORK, SUDO_USER, Debian12, Debian13, Server
+from systemd.provider import NEIGHBOUR_BYTES, NEIGHBOURS, PUBLIC_NETWORK, SUDO_USER, Server
 from systemd.reboots import reboot_all
 
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+
 TOKEN_FILE = "/etc/pyswarm/metrics-token"
+NEXT_VERSION = "99.0.0"
 PARTITION = "for chain in INPUT OUTPUT; do iptables {} $chain -p tcp --dport 2377 -j REJECT; done"
 #: Prints the status and the body of a response. Arguments: the URL, and a form. Standard input: a token.
 REQUEST = """
@@ -76,7 +73,7 @@ class Story:
         """Each run continues where Ctrl-C ended the one before."""
         for text in ("installing Debian packages", "creating the swarm", "joining as a manager"):
             self.interrupt(self.create, text)
-        print(self.laptop.sh(self.create), flush=True)
+        self.laptop.sh(self.create)
         form = "{{.Status.State}} {{.Status.Addr}} {{.ManagerStatus.Reachability}}"
         nodes = self.laptop.sh(f"pyswarm node inspect -f '{form}' $(pyswarm node ls -q)")
         assert nodes.splitlines() == [f"ready {server.address} reachable" for server in self.servers], nodes
@@ -122,7 +119,6 @@ class Story:
         self.servers[0].sh(f"docker import /root/debian.tar {debian_image.NAME} && rm /root/debian.tar")
         shutil.copytree(ROOT / "examples/shop", self.laptop.home / "shop")
         said = self.laptop.sh("cd shop && pyswarm compose up")
-        print(said, flush=True)
         (printed,) = set(re.findall(r"http://(\S+):8080", said))
         assert printed in [server.public_address for server in self.servers], printed
         self.check_shop()
@@ -137,13 +133,10 @@ class Story:
         """The client turns to another manager, which reports the host as down. Then the host comes back."""
         first = self.servers[0]
         first.switch_off()
-        began = time.monotonic()
         said = self.laptop.sh("pyswarm status --format json || true")
-        print(f"status answered after {time.monotonic() - began:.1f} s", flush=True)
         assert '"Healthy":' in said, said
         self.wait_for_state(first, "down")
         said = self.laptop.sh("pyswarm status", code=1)
-        print(said, flush=True)
         assert first.name in said, said
         first.start()
         self.wait_for_state(first, "ready")
@@ -200,17 +193,14 @@ class Story:
             assert f"{host}: error: it is in another swarm" in self.laptop.sh(command, code=1)
         spare.sh("pyswarm swarm leave --force 2>&1")
         said = self.laptop.sh(f"pyswarm node add {host}")
-        print(said, flush=True)
         assert f"ready, as the worker {spare.name}" in said, said
         assert "Managers: 2" in self.laptop.sh("pyswarm info")
-        print(self.laptop.sh(f"pyswarm node add --role manager {host}"), flush=True)
+        self.laptop.sh(f"pyswarm node add --role manager {host}")
         assert "Managers: 3" in self.laptop.sh("pyswarm info")
         self.check_metrics()
 
     def upgrade(self) -> None:
-        """It needs the unlock key, keeps the quorum, and passes no host that is unhealthy."""
-        self.lock()
-        self.laptop.client_file("common/version.py").write_text('VERSION = "99.0.0"\n')
+        """An upgrade needs the unlock key, keeps the quorum, and passes no host that is unhealthy."""
         containers = [database(server) for server in self.servers]
         assert "not the swarm's unlock key" in self.laptop.sh("pyswarm swarm upgrade", "SWMKEY-1-wrong", code=1)
 
@@ -221,13 +211,12 @@ class Story:
         assert "its restart would lose the quorum" in said, said
         said = self.laptop.sh("pyswarm swarm upgrade --timeout 3s", self.unlock_key, code=1)
         assert f"{host}: error: not healthy after 3 s" in said, said
-        assert [server for server in self.servers if "99.0.0" in server.sh("pyswarmd --version")] == [broken]
+        assert [server for server in self.servers if NEXT_VERSION in server.sh("pyswarmd --version")] == [broken]
 
         broken.sh(PARTITION.format("-D"))
         said = self.laptop.sh("pyswarm swarm upgrade", self.unlock_key)
-        print(said, flush=True)
         assert (said.count("up to date"), said.count("upgraded from")) == (1, 2)
-        assert all("99.0.0" in server.sh("pyswarm version -f '{{json .Server}}'") for server in self.servers)
+        assert all(NEXT_VERSION in server.sh("pyswarm version -f '{{json .Server}}'") for server in self.servers)
         assert containers == [database(server) for server in self.servers]
 
     def reboot(self) -> None:
@@ -255,41 +244,24 @@ def database(server: Server) -> str:
     return server.sh("docker ps -q --filter name=shop_db")
 
 
-def tell(story: Story) -> None:
-    """Does what a user does, and checks the results."""
-    with step("hosts that cannot be used are named"):
-        story.refuse()
-    with step("swarm create, interrupted three times"):
-        story.create_with_interruptions()
-    with step("compose up"):
-        story.deploy_shop()
-    with step("the provider's other subnets are still reached"):
-        story.check_neighbours()
-    with step("the first host is switched off, and on again"):
-        story.lose_first_host()
-    with step("HTTPS, and a restart of a daemon"):
-        story.check_https()
-    with step("node add"):
-        story.add_host()
-    with step("swarm upgrade, with autolock"):
+@pytest.fixture
+def story() -> Iterator[Story]:
+    """The first installation on a fresh server is tested here, with each release of Debian."""
+    with laptop_and_servers((FRESH_DEBIAN_12, FRESH_DEBIAN_13, DEBIAN_12)) as (laptop, servers):
+        yield Story(laptop, servers)
+
+
+def test_fresh_servers_become_a_swarm_that_is_extended_upgraded_and_rebooted(story: Story) -> None:
+    story.refuse()
+    story.create_with_interruptions()
+    story.deploy_shop()
+    story.check_neighbours()
+    story.lose_first_host()
+    story.check_https()
+    story.add_host()
+    story.lock()
+    with story.laptop.client_of_version(NEXT_VERSION):
         story.upgrade()
         story.check_shop()
-    story.check_secrets()
-    with step("node reboot --all, under load"):
+        story.check_secrets()
         story.reboot()
-
-
-def tell_of_reboots(story: Story) -> None:
-    """The last step alone."""
-    with step("swarm create, and compose up"):
-        story.laptop.sh(story.create)
-        story.deploy_shop()
-        story.lock()
-    with step("node reboot --all, under load"):
-        story.reboot()
-
-
-if __name__ == "__main__":
-    is_short = sys.argv[1:] == ["reboot"]
-    with laptop_and_servers((Debian12, Debian12 if is_short else Debian13, Debian12)) as (laptop, servers):
-        (tell_of_reboots if is_short else tell)(Story(laptop, servers))
