@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
@@ -23,13 +24,14 @@ class ProjectSnapshot(NamedTuple):
 
     Services are keyed by their names in the swarm, tasks by their service's id, and nodes by id. ``up_to_date``
     has the ids of the tasks that match their service's spec, or that are to run beside canaries which await
-    promotion.
+    promotion. ``asked_at`` is a time of this machine, and no state in the snapshot is older.
     """
 
     services: dict[str, Service]
     tasks: dict[str, list[Task]]
     up_to_date: set[str]
     nodes: dict[str, Node]
+    asked_at: datetime
 
     def tasks_of(self, service: Service) -> list[Task]:
         """Returns all tasks of a service, including those that have ended, oldest first."""
@@ -94,6 +96,7 @@ def take_snapshot(client: Client, stack: str) -> ProjectSnapshot:
 
 def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapshot:
     """Returns a snapshot of the services and tasks that match ``filters``, and of all nodes."""
+    asked_at = datetime.now(UTC)
     tasks: dict[str, list[Task]] = defaultdict(list)
     for task in sorted(
         client.listed("tasks", filters), key=lambda task: (parse_time(task["CreatedAt"]), task["ID"])
@@ -105,9 +108,8 @@ def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapsho
     services = {service["Spec"]["Name"]: service for service in client.listed("services", filters)}
     for service in filter(awaits_promotion, services.values()):
         up_to_date.update(task["ID"] for task in tasks.get(service["ID"], ()) if is_live(task))
-    return ProjectSnapshot(
-        services, dict(tasks), up_to_date, {node["ID"]: node for node in client.listed("nodes")}
-    )
+    nodes = {node["ID"]: node for node in client.listed("nodes")}
+    return ProjectSnapshot(services, dict(tasks), up_to_date, nodes, asked_at)
 
 
 def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:

@@ -326,7 +326,7 @@ class _ServiceHealth:
         outdated = snapshot.outdated_tasks(service)
         slots = ServiceSlots(
             wanted=_wanted_count(service, snapshot, completed),
-            serving=[ServingTask(slot_of(task), self._running_s(task, now)) for task in serving],
+            serving=[ServingTask(slot_of(task), self._running_s(task, snapshot, now)) for task in serving],
             completed=completed,
             is_updating=_update_of(service).get("State") in ("updating", "rollback_started"),
             has_outdated_tasks=bool(outdated),
@@ -383,11 +383,11 @@ class _ServiceHealth:
         """The service's phase while it makes progress: RESTARTING once a task has failed, and else STARTING."""
         return Phase.RESTARTING if self._last_failed else Phase.STARTING
 
-    def _running_s(self, task: Task, now: datetime) -> float:
-        """Returns how long the task has run. A task that is seen running for the first time counts from
-        ``now``.
+    def _running_s(self, task: Task, snapshot: ProjectSnapshot, now: datetime) -> float:
+        """Returns for how long the task is known to have run. A task that is seen running for the first time
+        counts from ``now``. The time since the snapshot was asked for does not count: the task may have ended.
         """
-        return (now - self._running_since.setdefault(task["ID"], now)).total_seconds()
+        return max(0.0, (snapshot.asked_at - self._running_since.setdefault(task["ID"], now)).total_seconds())
 
 
 def _with_past_failures(tasks: list[Task]) -> Iterator[Task]:

@@ -101,7 +101,11 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
     run = None
     since = settled_since = 0.0
     done = False
-    for service, tasks, nodes in polls(lambda: _poll(client, service_id), _POLL_S, tell=display.show_outage):
+    #: The IDs of the tasks that ran at ``since``.
+    verified_ids: set[str] = set()
+    for asked_s, (service, tasks, nodes) in polls(
+        lambda: (time.monotonic(), _poll(client, service_id)), _POLL_S, tell=display.show_outage
+    ):
         if is_scheduled(service):
             if not is_forced:
                 display.say(f"job {schedule_status(service)}")
@@ -120,7 +124,10 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         now = time.monotonic()
         seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
-            if done and now - since >= monitor_s and not (has_canaries(service) and tasks):
+            running_ids = {task["ID"] for task in tasks if is_running(task)}
+            # A task can be replaced between two polls, or end while its state is on the way here.
+            done &= running_ids <= verified_ids
+            if done and asked_s - since >= monitor_s and not (has_canaries(service) and tasks):
                 warn_of_unplaced(tasks)
                 outcome.tell(True, display)
                 break
@@ -129,8 +136,8 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
                 display.say("job complete")
                 break
             if not done:
-                done, since = True, now
-            wait_s = math.ceil(monitor_s - (now - since))
+                done, since, verified_ids = True, now, running_ids
+            wait_s = max(1, math.ceil(monitor_s - (now - since)))
             display.set("verify", f"Waiting {wait_s} seconds to verify that tasks are stable...")
         elif done:
             done = False

@@ -275,6 +275,9 @@ async def test_up_ends_with_the_reason_why_a_service_does_not_run(
 ) -> None:
     if "placement" in broken.get("deploy", {}):
         monkeypatch.setattr("pyswarm.cli.deploy.waiting.health.BLOCKED_TIMEOUT_S", 0.3)
+    # The fixture verifies for no time, so a poll in the moment in which a task runs would end the wait.
+    for name in ("CLIENT_STABLE_S", "CLIENT_STABLE_AFTER_FAILURE_S"):
+        monkeypatch.setattr(f"pyswarm.cli.deploy.waiting.health.{name}", 60.0)
     swarm.write({"bad": broken})
     for _ in range(2):
         errors = (await swarm.compose("up", code=1)).partition("Error: service app_bad ")[2]

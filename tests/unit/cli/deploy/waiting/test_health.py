@@ -46,11 +46,12 @@ def snapshot(*tasks: Any, **fields: Any) -> ProjectSnapshot:
         {name: [each for each in tasks if each["ServiceID"] == name] for name in names},
         {each["ID"] for each in tasks},
         NODES,
+        at(0),
     )
 
 
 def phase(health: ProjectHealth, seconds: float, *tasks: Any, **fields: Any) -> Phase:
-    health.observe(snapshot(*tasks, **fields), at(seconds))
+    health.observe(snapshot(*tasks, **fields)._replace(asked_at=at(seconds)), at(seconds))
     return health.statuses["web"].phase
 
 
