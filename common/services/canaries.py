@@ -1,5 +1,5 @@
 """What the managers, the gateway and the client say about canaries, the replicas that get a new version before a
-user promotes it. Pure. ``manager/tasks/orchestrator/canaries.py`` has the rules.
+user promotes it. Pure. ``manager/tasks/orchestrator/transitions.py`` has the rules.
 """
 
 from pyswarm.common.command_lines import command_line

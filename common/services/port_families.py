@@ -29,7 +29,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 
 if TYPE_CHECKING:
-    from pyswarm.common.types import PortConfig, Service, ServiceSpec, Task
+    from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
 
 FAMILY_LABELS: Final = (IPV4_ONLY_LABEL, IPV6_ONLY_LABEL)
 #: The most ports that answer over IPv6, as each takes a process on every host.
@@ -187,11 +187,11 @@ class PortFamilies:
         return any(entry.has(protocol, published, target, is_chosen=is_chosen) for entry in entries)
 
 
-def families_of(service: "Service", tasks: Iterable["Task"] = ()) -> PortFamilies:
+def families_of(spec: "ServiceSpec", endpoint: "Endpoint", tasks: Iterable["Task"] = ()) -> PortFamilies:
     """Returns the IP versions of a service's ports. Those of its ``tasks`` that have not ended tell on which ports
     they serve its domains, which may come from their image or from an earlier spec.
     """
-    endpoint, given = service.endpoint, service.spec.endpoint_spec
+    given = spec.endpoint_spec
     serving = [task for task in tasks if not task.status.state.ended]
     domain_ports = set()
     for domain in endpoint.domains:
@@ -199,4 +199,4 @@ def families_of(service: "Service", tasks: Iterable["Task"] = ()) -> PortFamilie
         known.update(task.port_of(domain) for task in serving)
         domain_ports |= known - {UNKNOWN_PORT} or {UNKNOWN_PORT}
     numbered = [(port.protocol, port.published_port) for port in (given.ports if given is not None else ())]
-    return PortFamilies(service.spec.labels, numbered, domain_ports=domain_ports)
+    return PortFamilies(spec.labels, numbered, domain_ports=domain_ports)

@@ -1,14 +1,16 @@
 """Who may reach a service's published ports, and which of them are probably meant to be private. Pure."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, get_mixed_type_key, ip_address, ip_network
+
+from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, MAX_LABEL_VALUE_CHARS, PORTS_ALLOW_LABEL
 from pyswarm.common.domains.labels import labels_of, lost_protection
 from pyswarm.common.domains.options import parse_allow
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.services.port_families import kept_families
-from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
+from pyswarm.common.services.port_families import kept_families, port_key
+from pyswarm.common.types import Endpoint, EndpointSpec, PortConfig, ServiceSpec, Task
 
 #: The names of database servers, by the TCP port on which they listen by default.
 _DATABASES = {
@@ -68,8 +70,7 @@ def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, s
     """
     kept, allow = lost_protection(present, previous), labels_of(present).get(PORTS_ALLOW_LABEL, "").strip()
     kept |= kept_families(present, previous)
-    has_ports = previous.endpoint_spec is not None and previous.endpoint_spec.ports
-    is_lost = allow and has_ports and not labels_of(previous).get(PORTS_ALLOW_LABEL, "").strip()
+    is_lost = allow and ports_of(previous) and not labels_of(previous).get(PORTS_ALLOW_LABEL, "").strip()
     return {**kept, PORTS_ALLOW_LABEL: allow} if is_lost else kept
 
 
@@ -91,6 +92,43 @@ def kept_by_automatic_rollback(present: ServiceSpec, previous: ServiceSpec) -> d
         if shared and shared != merged_networks(before):
             kept[label] = _as_label(shared)
     return kept
+
+
+def ports_of(spec: ServiceSpec) -> tuple[PortConfig, ...]:
+    """Returns the ports that a service's spec publishes."""
+    return spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+
+
+def with_same_number(port: PortConfig, ports: Iterable[PortConfig]) -> list[PortConfig]:
+    """Returns those of ``ports`` that have the protocol and the published number of ``port``. A port without a
+    published number is known by its target.
+    """
+    key = port_key(port.protocol, port.published_port, port.target_port)
+    return [other for other in ports if port_key(other.protocol, other.published_port, other.target_port) == key]
+
+
+def is_on_loopback(port: PortConfig) -> bool:
+    """Returns whether the port is published on a loopback address."""
+    return bool(port.host_ip) and ip_address(port.host_ip).is_loopback
+
+
+def with_present_addresses(previous: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Returns ``previous``, the spec to which a rollback returns, with each port on the addresses to which the
+    ``present`` spec limits it. A port that was on a loopback address does not move to another kind of address.
+    """
+    ports: list[PortConfig] = []
+    with_address = any(port.host_ip for port in ports_of(present))
+    for port in ports_of(previous):
+        same = with_same_number(port, ports_of(present)) if with_address else []
+        is_limited = same and all(other.host_ip and not ip_address(other.host_ip).is_unspecified for other in same)
+        if is_limited and (not is_on_loopback(port) or all(map(is_on_loopback, same))):
+            moved = (replace(port, publish_mode="host", host_ip=other.host_ip) for other in same)
+            ports += [other for other in moved if other not in ports]
+        else:
+            ports.append(port)
+    if set(ports) == set(ports_of(previous)):
+        return previous
+    return replace(previous, endpoint_spec=replace(previous.endpoint_spec or EndpointSpec(), ports=tuple(ports)))
 
 
 def _as_label(networks: Sequence[IPv4Network | IPv6Network]) -> str:

@@ -16,6 +16,7 @@ from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
 from pyswarm.common.types import Endpoint, GivenAuth, Service, ServiceSpec, TaskSpec
+from pyswarm.common.types.service import CANARY_LABEL
 
 
 class ServiceVersion(NamedTuple):
@@ -85,6 +86,16 @@ def versions_of(service: Service) -> ServiceVersions:
 def is_canary(service: Service, slot_key: int | str) -> bool:
     """Returns whether the slot is a canary of an update that is not promoted yet."""
     return service.canaries is not None and str(slot_key) in service.canaries.slots
+
+
+def with_canary_count(previous: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Returns ``previous``, the spec to which a rollback returns, with the present number of canaries."""
+    if previous.mode.is_job or previous.canary_count == present.canary_count:
+        return previous
+    labels = {name: value for name, value in previous.labels.items() if name != CANARY_LABEL}
+    if present.canary_count:
+        labels[CANARY_LABEL] = present.labels[CANARY_LABEL]
+    return replace(previous, labels=labels)
 
 
 def _restricted_by(other: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:

@@ -2,11 +2,12 @@
 
 from datetime import datetime
 from enum import Enum
+from typing import Annotated
 
 import msgspec
 
 from pyswarm.common.causes import NO_FACTS, UpdateCause, UpdateFacts
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import ContainerSpec, Driver, HostOptions
 from pyswarm.common.types.domain import Domain, DomainOptions, DomainTarget
 from pyswarm.common.types.node import Platform, Resources
@@ -386,6 +387,8 @@ class Canaries(Object, frozen=True):
     #: While a rotation replaces the replicas: the IDs of the versions of secrets and configs that the stable
     #: version had before. The service returns to these versions if the rotation fails.
     rotated_from: tuple[str, ...] = ()
+    #: Whether a scale-down has left no more replicas than canaries. One replica then keeps the stable version.
+    keeps_stable: Annotated[bool, Since(11)] = False
 
 
 class ScheduleStatus(Object, frozen=True):
@@ -504,16 +507,3 @@ class Service(Object, frozen=True):
     def schedule(self) -> ScheduleStatus | None:
         """The state of the service's schedule; None unless the service is a scheduled job."""
         return self.job_status.schedule if self.job_status is not None else None
-
-    @property
-    def has_new_build(self) -> bool:
-        """Whether the service's image was rebuilt under the same name, so that its spec means other image content
-        than its previous spec.
-        """
-        extras, before = self.spec.pyswarm, self.previous_spec
-        return extras.image_rebuilt and before is not None and before.pyswarm.image_key != extras.image_key
-
-    @property
-    def has_vips(self) -> bool:
-        """Whether the service's name resolves to a virtual IP rather than to the addresses of its tasks."""
-        return self.spec.endpoint_spec is None or self.spec.endpoint_spec.mode != "dnsrr"

@@ -6,6 +6,7 @@ import ipaddress
 from collections.abc import Sequence
 from typing import Any
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Network, Node, PortConfig, Service, Task
 from pyswarm.common.types.network import IPAMConfig
 
@@ -22,7 +23,9 @@ def network_services(
     hosts = {node.id: node for node in nodes}
     shown: dict[str, Any] = {}
     for service in services:
-        attached = any(a.target == network.id for a in service.spec.task_template.networks)
+        attached = any(
+            a.target == network.id for version in versions_of(service).running for a in version.template.networks
+        )
         if attached or service.endpoint.mesh_network_id == network.id:
             vips = [v.addr for v in service.endpoint.virtual_ips if v.network_id == network.id]
             shown[service.spec.name] = {

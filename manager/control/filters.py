@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.resources.fileversions.present import listed
@@ -241,7 +242,7 @@ def _up_to_date(view: View, values: Sequence[str]) -> _Predicate[Task]:
 
     def passes(task: Task) -> bool:
         service = view.services.get(task.service_id)
-        return service is not None and is_clean(service, task, view.nodes.get(task.node_id))
+        return service is not None and is_clean(versions_of(service).newest, task, view.nodes.get(task.node_id))
 
     return passes
 

@@ -6,6 +6,7 @@ from pyswarm.common.docker.isolation_options import asked_mode, asked_shared
 from pyswarm.common.errors import AlreadyExists, InUse, StillStopping
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Network, NetworkSpec, NodeState, Service, Task, TaskState
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
 from pyswarm.manager.consensus.state import Transaction, View
@@ -114,10 +115,12 @@ def _removable(view: View, ref: str) -> Network:
 
 
 def _uses_network(service: Service, network: Network) -> bool:
-    """Returns whether a service is attached to the network, or publishes its ports through it."""
-    if service.endpoint.mesh_network_id == network.id:
-        return True
-    return any(attachment.target == network.id for attachment in service.spec.task_template.networks)
+    """Returns whether a version of the service is attached to the network, or publishes its ports through it."""
+    return any(
+        network.id
+        in (version.endpoint.mesh_network_id, *(attached.target for attached in version.template.networks))
+        for version in versions_of(service).running
+    )
 
 
 def _is_stopping(view: View, task: Task) -> bool:

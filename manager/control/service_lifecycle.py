@@ -19,8 +19,8 @@ from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.engine_reach import require_rights_of
 from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.services import promote
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
-from pyswarm.manager.tasks.orchestrator.canaries import promoted
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.features.stopped import restart_steps, started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
@@ -77,11 +77,9 @@ class ServiceLifecycle(ControlHandlers):
     @handles(calls.PROMOTE_SERVICE)
     async def promote(self, request: pb.PromoteServiceRequest, _context: HandlerContext) -> pb.Empty:
         """Lets the service's update go on from its canaries to all replicas."""
-
-        def build(tx: Transaction) -> None:
-            tx.update(promoted(_own_service(tx.view, request.ref), tx.now))
-
-        await self._store.update(build, reason="service promote")
+        await self._store.update(
+            lambda tx: promote(tx, _own_service(tx.view, request.ref)), reason="service promote"
+        )
         return pb.Empty()
 
     @handles(calls.SIGNAL_SERVICE)

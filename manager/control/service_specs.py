@@ -19,7 +19,7 @@ from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
 from pyswarm.manager.resources.allocator.fixed_addresses import without_ignored_addresses
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import with_newest
-from pyswarm.manager.tasks.orchestrator.plan_rollback import only_scales_or_relabels
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, classify_change
 
 
 def stored_spec(view: View, spec: ServiceSpec) -> ServiceSpec:
@@ -64,9 +64,8 @@ def changed_spec(spec: ServiceSpec, view: View, service: Service) -> ServiceSpec
     check_same_mode(service.spec.mode, spec.mode)
     as_present = with_newest(view, spec, followed(service.spec.task_template))
     stored = in_order_of(service.spec, stored_spec(view, as_present))
-    stored = with_newest(
-        view, stored, follower=service.id if only_scales_or_relabels(stored, service.spec) else ""
-    )
+    only_scales = classify_change(service.spec, stored) is ChangeKind.SCALE_OR_LABELS
+    stored = with_newest(view, stored, follower=service.id if only_scales else "")
     # A service that a newer policy would refuse may still be scaled and relabelled.
     if stored.task_template != service.spec.task_template:
         require_allowed_by_policy(view, spec)

@@ -16,7 +16,11 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.services.meaning import only_takes_over
 from pyswarm.common.services.port_families import FAMILY_LABELS
-from pyswarm.common.services.published_ports import kept_by_rollback
+from pyswarm.common.services.published_ports import (
+    kept_by_rollback,
+    with_present_addresses,
+)
+from pyswarm.common.services.service_versions import with_canary_count
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
     GivenAuth,
@@ -77,12 +81,10 @@ from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
-from pyswarm.manager.tasks.orchestrator.canaries import with_first_canaries, with_kept_canaries, without_canaries
 from pyswarm.manager.tasks.orchestrator.features.stopped import started
-from pyswarm.manager.tasks.orchestrator.plan_rollback import replaced_spec, rolling_back, updated
+from pyswarm.manager.tasks.orchestrator.plan_rollback import has_gone_back, rolling_back
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
-from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
-from pyswarm.manager.tasks.orchestrator.version_watch import continues_watch
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change, promoted
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.proto.control import calls
@@ -255,8 +257,8 @@ class ServiceChanges:
             partial(changed_spec, spec),
             auth_in_request(registry_auth),
             auth_from,
+            Trigger.DEPLOYMENT_ROLLBACK if skips_canaries else Trigger.UPDATE,
             starts=starts,
-            skips_canaries=skips_canaries,
             existing=existing,
         )
 
@@ -271,14 +273,15 @@ class ServiceChanges:
             forced = replace(template, force_update=template.force_update + 1)
             return changed_spec(replace(service.spec, task_template=forced), view, service)
 
-        return await self._change(ref, version, change, None, "spec", is_restart=True)
+        return await self._change(ref, version, change, None, "spec", Trigger.RESTART)
 
     async def rollback(
         self, ref: str, version: int, registry_auth: str = "", auth_from: str = ""
     ) -> StoredService:
         """Rolls a service back: swaps its current and its previous spec, and by default with them the registry
         credentials. A label that restricts who reaches the service's domains or ports is kept if the previous spec
-        would have those domains or ports without that restriction.
+        would have those domains or ports without that restriction. The addresses of ports and the number of
+        canaries are kept too.
         """
         warnings: list[str] = []
 
@@ -288,19 +291,26 @@ class ServiceChanges:
             require_allowed_by_policy(view, service.previous_spec)
             cluster_checks.require_dependencies(view, service.previous_spec)
             # This also checks that the networks of the previous spec still exist.
-            spec = in_order_of(service.spec, stored_spec(view, service.previous_spec))
+            previous = in_order_of(service.spec, stored_spec(view, service.previous_spec))
+            spec = with_present_addresses(previous, service.spec)
+            name = service.spec.name
+            warnings.clear()
+            if spec != previous:
+                update = quoted_command("pyswarm service update", name)
+                warnings.append(f"a rollback keeps the addresses of published ports: change them with {update}")
             if kept := kept_by_rollback(service.spec, spec):
-                update = quoted_command("pyswarm service update", *_removing_options(kept), service.spec.name)
-                why = f"a rollback never removes {' and '.join(kept)}: {update} does"
-                spec = replace(spec, labels=spec.labels | kept)
-                if spec == service.spec:
-                    raise FailedPrecondition(why)
-                warnings[:] = [why]
+                update = quoted_command("pyswarm service update", *_removing_options(kept), name)
+                warnings.append(f"a rollback never removes {' and '.join(kept)}: {update} does")
+            spec = with_canary_count(replace(spec, labels=spec.labels | kept), service.spec)
+            if spec == service.spec and warnings:
+                raise FailedPrecondition("; ".join(warnings))
+            if spec == service.spec and has_gone_back(service):
+                raise FailedPrecondition(f"service {name} was rolled back already, and has no other previous spec")
             return spec
 
         auth_from = auth_from or "previous-spec"
         stored = await self._change(
-            ref, version, change, auth_in_request(registry_auth), auth_from, is_rollback=True
+            ref, version, change, auth_in_request(registry_auth), auth_from, Trigger.ROLLBACK
         )
         return stored._replace(warnings=[*warnings, *stored.warnings])
 
@@ -311,11 +321,9 @@ class ServiceChanges:
         change: Callable[[View, Service], ServiceSpec],
         auth: str | None,
         auth_from: str,
+        trigger: Trigger,
         *,
-        is_rollback: bool = False,
-        is_restart: bool = False,
         starts: bool = True,
-        skips_canaries: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Gives a service the spec that ``change`` returns, in one transaction. Updates, restarts and rollbacks
@@ -326,7 +334,7 @@ class ServiceChanges:
         """
         if auth_from not in ("", "spec", "previous-spec"):
             raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
-        ingress_id = new_id()
+        ingress_id, is_rollback = new_id(), trigger is Trigger.ROLLBACK
         now = timestamp(self._clock.now())
 
         def build(tx: Transaction) -> Service:
@@ -336,14 +344,8 @@ class ServiceChanges:
             require_free_names(tx.view, spec, service.spec)
             require_no_sidecar_gains_network(tx.view, spec, service.spec)
             ensure_ingress(tx, spec, ingress_id)
-            tasks = tx.view.tasks.by_service(service.id)
-            on_trial = is_on_trial(service, tasks, tx.view.nodes.get, now) or continues_watch(
-                service, spec, tasks, now
-            )
-            if is_restart and not _rolls_back_on_failure(spec):
-                on_trial = True  # A service that is on trial keeps its previous spec.
             changed = replace(
-                replaced_spec(service, spec) if is_rollback else updated(service, spec, on_trial=on_trial),
+                after_change(tx, service, spec, trigger),
                 job_status=_next_run(service, spec, now, is_rollback) if spec.mode.is_job else None,
                 pull_auth=(
                     callers_auth(tx.view, auth)
@@ -352,12 +354,6 @@ class ServiceChanges:
                 ),
                 pulled_image=service.pulled_image if spec.image == service.spec.image else "",
             )
-            if is_rollback or skips_canaries:
-                changed = without_canaries(changed)
-            elif service.canaries is not None or is_restart:
-                changed = with_kept_canaries(service, changed, is_restart=is_restart)
-            else:
-                changed = with_first_canaries(service, changed, tasks, tx.view.nodes.get, on_trial=on_trial)
             # An update starts a stopped service: clients wait for its tasks, and Docker's client has no other way
             # to start a service.
             changed = started(changed, tx.view.services.by_name) if starts else not_started(changed, service, now)
@@ -431,12 +427,13 @@ async def outlasting_removed_containers(clock: Clock, change: Callable[[], Await
         await clock.sleep(REMOVED_POLL_S)
 
 
-def _rolls_back_on_failure(spec: ServiceSpec) -> bool:
-    """Returns whether a failed update to this spec is rolled back automatically. A restart of such a service has
-    to replace its previous spec, as a failed restart would otherwise lead to an earlier release of the
-    application.
+def promote(tx: Transaction, service: Service) -> None:
+    """Lets the service's update go on from its canaries, and releases what only the stable version had. Raises
+    FailedPrecondition if the service has no canaries, or if they have failed.
     """
-    return spec.update_config is not None and spec.update_config.failure_action == "rollback"
+    changed = allocate_endpoint(tx.view, promoted(service, tx.now))
+    update_closed_paths(tx, service, changed)
+    tx.update(changed)
 
 
 class NewService(NamedTuple):

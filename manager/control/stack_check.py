@@ -38,6 +38,7 @@ from pyswarm.manager.control.validate.thread import first_failure
 from pyswarm.manager.control.volumes.existing import first_beside_compose
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -128,6 +129,7 @@ class StackCheck(ControlHandlers):
         keeps_containers: bool = True,
         paths: Iterable[PathsRecord] = (),
         adoptions: Iterable[pb.UpdateVolumeRequest] = (),
+        trigger: Trigger = Trigger.UPDATE,
     ) -> StackRefusal | None:
         """Returns the first part of a deployment that would be refused, or None if the checks find none.
 
@@ -135,6 +137,7 @@ class StackCheck(ControlHandlers):
         configs that it creates or updates. With None they are unknown, and the content of the stack's secrets is
         not checked. Without ``keeps_containers``, a standalone container's name is no reason for a refusal.
         ``paths`` are recorded first, and ``adoptions`` are the updates of volumes that follow those of services.
+        ``trigger`` says whether the deployment is a rollback, which has no canaries.
         """
         await self._raft.read_barrier()
         if refusal := _refusal_if_unaware_of_move(callers_view(self._store.view), services):
@@ -148,7 +151,7 @@ class StackCheck(ControlHandlers):
         ]
         first_spec = len(steps)
         steps += [("network", spec.name, partial(trial.add_network, spec)) for spec in networks]
-        steps += [("service", spec.name, partial(trial.put_service, spec)) for spec in services]
+        steps += [("service", spec.name, partial(trial.put_service, spec, trigger)) for spec in services]
         for update in adoptions:
             node_id, name = split_ref(update.ref)
             steps.append(("volume", name, partial(trial.update_volume, node_id, name, update.settings)))

@@ -48,6 +48,7 @@ from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
 
 
@@ -115,7 +116,7 @@ class TrialDeployment:
         check_object(self._caller, None, network, self._tx.view)
         return network
 
-    def put_service(self, spec: ServiceSpec) -> Service:
+    def put_service(self, spec: ServiceSpec, trigger: Trigger) -> Service:
         """Creates or updates a service, and returns it."""
         tx = self._tx
         present = callers_view(tx.view).services.by_name(spec.name)
@@ -128,7 +129,7 @@ class TrialDeployment:
             require_free_names(tx.view, stored, present.spec)
             require_no_sidecar_gains_network(tx.view, stored, present.spec)
             ensure_ingress(tx, spec, new_id())
-            service = with_managed_mounts(replace(present, spec=stored), present)
+            service = with_managed_mounts(after_change(tx, present, stored, trigger), present)
             check_mounts(callers_view(tx.view), service, present)
             check_service(callers_view(tx.view), service, present, tx.now)
             service = with_endpoint(tx.view, service)

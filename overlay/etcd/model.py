@@ -13,6 +13,9 @@ from pyswarm.common.types.network import NetworkIsolation
 MAX_MESH_INDEX = 4094
 """The highest number of a host in the routing mesh. Numbers begin at 1, and take twelve bits of a packet mark."""
 
+#: An allowlist that admits no client.
+NOBODY = ("0.0.0.0/32",)
+
 
 class ReplicatedPort(msgspec.Struct, frozen=True):
     """The TCP port on which DRBD replicates a synchronous volume, and the node that has the volume's other copy.

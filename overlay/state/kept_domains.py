@@ -11,9 +11,8 @@ from collections.abc import Collection, Iterable
 
 from pyswarm.common.domains.labels import wildcard_of
 from pyswarm.common.types import Domain, DomainOptions
+from pyswarm.overlay.etcd.model import NOBODY
 
-#: An allowlist that admits no client.
-NOBODY = ("0.0.0.0/32",)
 CLOSED = DomainOptions(allow=NOBODY)
 
 

@@ -27,6 +27,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import Domain, DomainOptions
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.overlay.etcd.model import (
+    NOBODY,
     EndpointEntry,
     NetworkEntry,
     OverlayState,
@@ -35,7 +36,7 @@ from pyswarm.overlay.etcd.model import (
     ServiceEntry,
     ServiceNetwork,
 )
-from pyswarm.overlay.state.kept_domains import CLOSED, NOBODY, kept_options, must_stay
+from pyswarm.overlay.state.kept_domains import CLOSED, kept_options, must_stay
 from pyswarm.overlay.state.order import Endpoints
 
 #: The ID and name of the sample service, and of its network.

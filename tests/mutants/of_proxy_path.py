@@ -36,7 +36,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "old-task-gets-the-new-port",
         "a task keeps its HTTP port until an update replaces it",
         "plan_domain_port",
-        "is_clean(service, task, nodes.get(task.node_id))",
+        "is_clean(version, task, nodes.get(task.node_id))",
         "True",
         "unit/manager/tasks/orchestrator/test_domain_port.py::test_a_task_of_the_old_image_keeps_its_port",
     ),

@@ -80,7 +80,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "bad-rotation-stays-stable",
         "a rotation that fails beside canaries does not stay in the version to go back to",
-        "before_rotation",
+        "_before_rotation",
         "if key[1] in former",
         "if False",
         "orchestrator/test_canaries.py::test_a_rotation_that_fails_during_the_wait_is_rolled_back",

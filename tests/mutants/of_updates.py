@@ -22,8 +22,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "canaries-only",
         "a new task beside canaries gets the stable version",
         "create_task",
-        "for_slot(service, action.slot or action.node_id)",
-        "service",
+        "versions.for_slot(action.slot or action.node_id)",
+        "versions.newest",
         _CANARIES,
     ),
     safeguard(
@@ -45,7 +45,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "failed-version-not-stable",
         "canaries after a failed update do not spread the version that has failed",
-        "with_first_canaries",
+        "_with_first_canaries",
         "on_trial and (",
         "False and (",
         _CANARIES,
@@ -197,9 +197,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "back-to-what-failed",
         "a rollback leads to no spec that was on trial when the service was scaled",
-        "updated",
-        "    if before is None or not on_trial or not _wants_same_tasks(spec, present):\n",
-        "    if True:\n",
+        "after_change",
+        "    if previous is not None and on_trial and is_same_spec:\n",
+        "    if False:\n",
         f"{SERVICE_ROLLBACKS}::test_scaling_during_a_bad_update_keeps_the_previous_spec",
     ),
     safeguard(
@@ -221,8 +221,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "resumed-by-scaling",
         "a paused update stays so when the service is scaled",
-        "updated",
-        "    if only_scales_or_relabels(spec, present) and is_unfinished(service):\n",
+        "after_change",
+        "    if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service):\n",
         "    if False:\n",
         f"{UPDATES}::test_a_paused_update_is_resumed_by_the_same_spec_but_not_by_scaling",
     ),
@@ -269,8 +269,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "rolled-back-with-new-credentials",
         "a rollback pulls with what the previous spec was given",
-        "roll_back",
-        "        pull_auth=service.previous_pull_auth,\n",
+        "after_change",
+        "        changed = replace(changed, pull_auth=service.previous_pull_auth)\n",
         "",
         f"{SERVICE_ROLLBACKS}::test_a_rollback_has_the_credentials_of_the_spec_it_goes_back_to",
     ),

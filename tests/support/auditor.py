@@ -11,6 +11,7 @@ from typing import TypeVar
 from pyswarm.common.causes import DecisionCause
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.colocation import follows
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import (
     SECOND_NS,
     Node,
@@ -151,7 +152,7 @@ class Auditor(StoreLoop):
         before = task.past_failures[-1:] if update_despite_pause(service, task) else ()
         if any(failure.status.state is TaskState.REJECTED for failure in before):
             return  # the attempt to keep the old settings during a paused update has not started
-        policy = service.spec.task_template.restart_policy
+        policy = versions_of(service).for_slot(task.slot_key).template.restart_policy
         assert policy.condition != "none", f"restarted against its policy: {task}"
         now_s = self.clock.monotonic()
         spec, row = self._in_a_row.get(key, (task.spec, []))
@@ -174,7 +175,8 @@ class Auditor(StoreLoop):
 
     def _released(self, task: Task) -> None:
         if task.reason == act.RESTART:
-            delay_s = self.services[task.service_id].spec.task_template.restart_policy.effective_delay_s
+            version = versions_of(self.services[task.service_id]).for_slot(task.slot_key)
+            delay_s = version.template.restart_policy.effective_delay_s
             age_s = self.clock.now() - task.created_at.timestamp()
             # A task from the future is not held: the clock was set back.
             assert age_s < 0 or age_s >= delay_s - 1e-3, f"too early: {task}"

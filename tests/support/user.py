@@ -3,8 +3,7 @@
 from typing import Any
 
 from pyswarm.common.types import Service, Task
-from pyswarm.manager.control.services import ServiceChanges
-from pyswarm.manager.tasks.orchestrator.canaries import promoted
+from pyswarm.manager.control.services import ServiceChanges, promote
 from support.swarm import Swarm, service_spec
 
 
@@ -28,7 +27,7 @@ class User:
         return (await self.actions.rollback(name, self.service(name).version.index)).service
 
     async def promote(self, name: str) -> None:
-        await self.swarm.store.update(lambda tx: tx.update(promoted(self.service(name), tx.now)))
+        await self.swarm.store.update(lambda tx: promote(tx, self.service(name)))
 
     def service(self, name: str) -> Service:
         found = self.swarm.store.view.services.by_name(name)

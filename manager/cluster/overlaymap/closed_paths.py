@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
-from pyswarm.overlay.etcd.model import ServiceEntry
+from pyswarm.overlay.etcd.model import NOBODY, ServiceEntry
 
 #: The ID of that pseudo-service, and its name in the request log. No real service can have this ID or name.
 CLOSED_PATHS_ID = "pyswarm.closed"
-_NOBODY = DomainOptions(allow=("0.0.0.0/32",))
+_NOBODY = DomainOptions(allow=NOBODY)
 
 
 def closed_paths_entry(view: View, kept: Iterable[Domain] = ()) -> ServiceEntry | None:

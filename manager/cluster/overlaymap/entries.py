@@ -12,7 +12,13 @@ from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.services.port_families import families_of
-from pyswarm.common.services.published_ports import allowed_at_creation, restricted_host_ports
+from pyswarm.common.services.published_ports import (
+    allowed_at_creation,
+    is_on_loopback,
+    restricted_host_ports,
+    with_same_number,
+)
+from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
     DomainTarget,
@@ -30,6 +36,7 @@ from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.resources.allocator.replicated_ports import replicated
 from pyswarm.overlay.etcd.model import (
+    NOBODY,
     EndpointEntry,
     NetworkEntry,
     NodeEntry,
@@ -41,6 +48,7 @@ from pyswarm.overlay.etcd.model import (
 )
 
 _ALL_OF_IPV4 = ("0.0.0.0/0",)
+_LOOPBACK = ("127.0.0.0/8", "::1/128")
 
 
 def replicated_ports(volumes: Iterable[Volume]) -> dict[str, tuple[ReplicatedPort, ...]]:
@@ -92,6 +100,7 @@ def restricted_ports(
     keeps its former list: that in ``known``, which is the previous result for this task, or else that in the
     task's labels. If the task was created with a list, its ports are returned even when the list is empty now,
     because the node's agent waits for them. A port that is withheld from IPv6 admits only IPv4 clients.
+    A port that an update has moved to a loopback address, or that canaries have removed, closes at once.
     """
     if not task.ports or task.status.state.ended:
         return ()
@@ -100,6 +109,17 @@ def restricted_ports(
     found = []
     for port in task.ports:
         if port.publish_mode != "host":
+            continue
+        if service is not None and (allow := _remaining_clients(port, service)):
+            chosen = (
+                p
+                for p in task.status.port_status
+                if (p.protocol, p.target_port) == (port.protocol, port.target_port)
+            )
+            numbers = {port.published_port} if port.published_port else {p.published_port for p in chosen}
+            found += [
+                RestrictedPort(port.protocol, number, allow, task.id, port.host_ip) for number in sorted(numbers)
+            ]
             continue
         allow = endpoint.ports_allow
         if not allow and (port.protocol, port.published_port) not in published:
@@ -114,13 +134,25 @@ def restricted_ports(
     return tuple(found)
 
 
+def _remaining_clients(port: PortConfig, service: Service) -> tuple[str, ...]:
+    """Returns the only clients that may still reach a task's port in mode ``host``, if an update has closed the
+    port before it has replaced the task. The result is empty for any other port.
+    """
+    if port in service.endpoint.ports:
+        return ()
+    if not (present := with_same_number(port, service.endpoint.ports)):
+        return NOBODY if service.canaries is not None else ()
+    return _LOOPBACK if all(map(is_on_loopback, present)) and not is_on_loopback(port) else ()
+
+
 def _is_withheld_from_ipv6(port: PortConfig, task: Task, service: Service) -> bool:
     """Returns whether a task's port in mode ``host`` has to be closed to the IPv6 clients that the engine would
     relay. A port with an address has only that address's IP version.
     """
     if port.host_ip or not port.published_port:
         return False
-    return families_of(service, [task]).is_withheld(port.protocol, port.published_port, port.target_port)
+    families = families_of(versions_of(service).newest.spec, service.endpoint, [task])
+    return families.is_withheld(port.protocol, port.published_port, port.target_port)
 
 
 def service_entry(
@@ -136,20 +168,16 @@ def service_entry(
     ``confined`` are the stacks that have or had an operator who is limited to certain stacks. ``has_ipv6`` says
     whether the swarm publishes ports over IPv6 too. The service's ``tasks`` tell which ports serve its domains.
     """
-    vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
-    attached, replicated = service.spec.task_template.networks, service.spec.mode.replicated
+    versions, replicated = versions_of(service), service.spec.mode.replicated
     has_no_replicas = service.stopped is not None or (replicated is not None and replicated.replicas == 0)
     has_options = service.endpoint.has_domain_options
     ipv6_ports, ipv6_only_ports = _ipv6_ports(service, tasks) if has_ipv6 else ((), ())
     return ServiceEntry(
         service_id=service.id,
         name=service.spec.name,
-        networks=tuple(
-            ServiceNetwork(n.target, vips.get(n.target, ""), n.aliases, n.ipv4_address or msgspec.UNSET)
-            for n in attached
-        ),
+        networks=_networks(versions.running, service.endpoint),
         ports=_ingress(service.endpoint.ports),
-        mesh_network_id=service.endpoint.mesh_network_id,
+        mesh_network_id=service.endpoint.mesh_network_id or versions.stable.endpoint.mesh_network_id,
         prefer_local=True if service.spec.labels.get(PREFER_LOCAL_LABEL) == "true" else msgspec.UNSET,
         isolated_stack=_stack_among(confined, service.spec.labels),
         domains=service.endpoint.domains or msgspec.UNSET,
@@ -163,13 +191,27 @@ def service_entry(
     )
 
 
+def _networks(versions: Iterable[ServiceVersion], endpoint: Endpoint) -> tuple[ServiceNetwork, ...]:
+    """Returns the networks of all these versions of a service, each with the aliases of all versions."""
+    vips = {vip.network_id: vip.addr.partition("/")[0] for vip in endpoint.virtual_ips}
+    aliases: dict[str, dict[str, None]] = {}
+    for version in versions:
+        for attached in version.template.networks:
+            aliases.setdefault(attached.target, {}).update(dict.fromkeys(attached.aliases))
+    fixed = {target: addr.partition("/")[0] for target, addr in endpoint.fixed_addresses.items()}
+    return tuple(
+        ServiceNetwork(target, vips.get(target, ""), tuple(names), fixed.get(target, msgspec.UNSET))
+        for target, names in aliases.items()
+    )
+
+
 def _ipv6_ports(
     service: Service, tasks: Iterable[Task]
 ) -> tuple[tuple[PublishedPort, ...], tuple[PublishedPort, ...]]:
     """Returns two tuples of the service's ingress ports: those that answer over IPv6, and those that do not answer
     over IPv4.
     """
-    families = families_of(service, tasks)
+    families = families_of(versions_of(service).newest.spec, service.endpoint, tasks)
     ports = _ingress(service.endpoint.ports)
     return (
         tuple(port for port in ports if families.has_ipv6(port.protocol, port.published, port.target)),

@@ -23,6 +23,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, TaskState, Volume
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users.confined_stacks import confined_stacks
@@ -253,7 +254,8 @@ class OverlayMap:
                 return True
         before = _put(self.state.services, "services", service_id, entry, changed)
         # The labels and domains of a service decide whether its ports in mode ``host`` are closed over IPv6.
-        has_host_ports = service is not None and any(p.publish_mode == "host" for p in service.endpoint.ports)
+        versions = versions_of(service).running if service is not None else ()
+        has_host_ports = any(p.publish_mode == "host" for version in versions for p in version.endpoint.ports)
         return was_stale or has_host_ports or _inherited(entry) != _inherited(before)
 
     def _update_closed_paths(self, changed: dict[EntryKey, object]) -> None:

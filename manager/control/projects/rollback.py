@@ -34,6 +34,7 @@ from pyswarm.manager.tasks.deployments.history import attempts, history_of
 from pyswarm.manager.tasks.deployments.rollback import find_target, plan_rollback, releasing_specs, to_store
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger
 from pyswarm.manager.volume_data.projects import restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -132,7 +133,8 @@ class ProjectRollback(ControlHandlers):
         plan = plan_rollback(view, request.name, request.number, with_data=request.with_data)
         specs = [*releasing_specs(view, plan), *(to_store(view, step) for step in plan.services)]
         _require_files(view, plan)
-        if refusal := await self._check.check(_removed_first(plan), plan.networks, specs):
+        trigger = Trigger.DEPLOYMENT_ROLLBACK
+        if refusal := await self._check.check(_removed_first(plan), plan.networks, specs, trigger=trigger):
             raise FailedPrecondition(f"cannot roll back {refusal.kind} {refusal.name}: {refusal.error}")
         return plan
 

@@ -94,7 +94,7 @@ def smtp_warnings(service: Service, before: Service | None, *, has_ipv6_ports: b
 
 
 def _relayed_smtp_ports(service: Service, is_on: bool) -> list[PortConfig]:
-    families, found = families_of(service), []
+    families, found = families_of(service.spec, service.endpoint), []
     for port in service.endpoint.ports:
         host_ip = port.host_ip if port.publish_mode == "host" else None
         if families.relays_smtp(port.protocol, port.published_port, port.target_port, host_ip, is_on=is_on):

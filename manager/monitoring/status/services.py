@@ -7,6 +7,7 @@ from typing import NamedTuple
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.update_messages import split_at_quotes
 from pyswarm.common.types import (
     EPOCH,
@@ -378,7 +379,11 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
 def _has_present_version(service: Service, task: Task) -> bool:
     """Returns whether the task has the service's present spec, build of the image and published ports."""
     is_same_spec = without_volumes(task.spec) == service.spec.task_template
-    return is_same_spec and not has_other_build(service, task) and task.ports == service.endpoint.ports
+    return (
+        is_same_spec
+        and not has_other_build(versions_of(service).newest, task)
+        and task.ports == service.endpoint.ports
+    )
 
 
 def _deleted_crash(view: View, service: Service, rolled_back_at: datetime) -> Task | None:

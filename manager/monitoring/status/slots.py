@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from pyswarm.common.causes import OVERDUE_CAUSES, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.types import RestartPolicy, Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
@@ -36,7 +37,6 @@ from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.resources.volume_records.moved_paths import moved_since_restore
-from pyswarm.manager.tasks.orchestrator.canaries import for_slot
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
@@ -225,7 +225,9 @@ def _consecutive_failures(view: View, service: Service, task: Task) -> list[Task
     )
     if task.status.state.ended:
         is_replaced = len(earlier) + 1 < sum(other.job_iteration == task.job_iteration for other in in_slot)
-        if is_replaced or not is_clean(for_slot(service, task.slot_key), task, view.nodes.get(task.node_id)):
+        if is_replaced or not is_clean(
+            versions_of(service).for_slot(task.slot_key), task, view.nodes.get(task.node_id)
+        ):
             return []
         if _has_left_site_down(view, service, task):
             return [task]

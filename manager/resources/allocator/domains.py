@@ -6,10 +6,11 @@ Errors name only services that the calling user may see.
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains.labels import names_of, read_spec
+from pyswarm.common.domains.labels import DomainLabels, names_of, read_spec
 from pyswarm.common.errors import AlreadyExists, InvalidArgument
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Endpoint, PortConfig, Service
+from pyswarm.common.types import Domain, Endpoint, PortConfig, Service
 from pyswarm.manager.consensus.state.domains import port_conflicts, sharing_names, taken_domains
 from pyswarm.manager.consensus.state.view import View
 
@@ -23,9 +24,9 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
     published port conflicts with the HTTPS proxy, or a secret is missing or conflicts with another service's
     certificate.
     """
-    labels = read_spec(service.spec)
     stored = view.services.get(service.id)
     before = stored.endpoint if stored is not None else Endpoint()
+    labels = _served_labels(service, before)
     endpoint = replace(
         service.endpoint,
         domains=labels.domains,
@@ -47,6 +48,25 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
         raise port_refusal(port, publisher, routed, service, visible)
     _require_one_certificate(view, service, before, visible)
     return service
+
+
+def _served_labels(service: Service, before: Endpoint) -> DomainLabels:
+    """Returns the domain labels of the service's newest version, with those domains of its stable version that it
+    had ``before``. These close only if the newest version's domains have another certificate.
+    """
+    versions = versions_of(service)
+    newest = read_spec(versions.newest.spec)
+    if versions.stable is versions.newest or not before.domains:
+        return newest
+    stable = read_spec(versions.stable.spec)
+    if not newest.domains:
+        return stable
+    if stable.certificate != newest.certificate:
+        return newest
+    kept = [domain for domain in stable.domains if domain in before.domains and domain not in newest.domains]
+    redirects = [name for name in stable.options.redirects if name not in newest.names and Domain(name) in kept]
+    options = replace(newest.options, redirects=(*newest.options.redirects, *redirects))
+    return newest._replace(domains=(*newest.domains, *kept), options=options)
 
 
 def port_refusal(

@@ -13,6 +13,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL, UNNEEDED_ADDRESSES_LABEL
 from pyswarm.common.errors import AlreadyExists, InvalidArgument
 from pyswarm.common.services.fixed_addresses import ONE_REPLICA_REASON, RESERVATION_PREFIX, why_unusable
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NodeState, Service, ServiceSpec, Task
 from pyswarm.common.types.network import network_of
@@ -24,17 +25,15 @@ def allocate_fixed_addresses(view: View, service: Service, visible: View) -> dic
     """Returns the service's fixed addresses, with masks, by network ID. Raises PyswarmError if the service cannot
     have one of them. The error names only what is in ``visible``, the part of the store that the caller may see.
     """
-    found = {}
-    for target, text in service.spec.task_template.fixed_addresses.items():
+    found, spec = {}, versions_of(service).newest.spec
+    for target, text in spec.task_template.fixed_addresses.items():
         network = view.networks.get(target)
         if network is None or not network.subnet:
             raise InvalidArgument(f"network {target} has no fixed addresses: use an overlay network")
         what = f"the fixed address {excerpt(text)} on network {network.spec.name}"
-        if why := why_unusable(text, network.subnet, network.gateway) or _why_reserved(
-            network, text, service.spec
-        ):
+        if why := why_unusable(text, network.subnet, network.gateway) or _why_reserved(network, text, spec):
             raise InvalidArgument(f"{what} {why}")
-        if not _runs_one_task(service.spec):
+        if not _runs_one_task(spec):
             raise InvalidArgument(f"{what} needs a service with one replica")
         found[target] = _with_mask(text, network)
         if (rival := rival_for(view, service.id, (target, found[target]))) is not None:

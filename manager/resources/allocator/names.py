@@ -6,6 +6,7 @@ would be found by it.
 """
 
 from pyswarm.common.errors import AlreadyExists
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Network, ServiceSpec
 from pyswarm.manager.consensus.state.view import View
 
@@ -32,7 +33,7 @@ def answers_to(spec: ServiceSpec, network_id: str, name: str) -> bool:
 def require_no_service(view: View, network: Network, name: str) -> None:
     """Raises AlreadyExists when a service on the network has the name that a user's container asks for."""
     for service in view.services.values():
-        if answers_to(service.spec, network.id, name):
+        if any(answers_to(version.spec, network.id, name) for version in versions_of(service).running):
             called = f"service {service.spec.name}"
             raise AlreadyExists(f"the name {name} is that of {called} on network {network.spec.name}")
 

@@ -8,6 +8,7 @@
    Engine has chosen it for another service's task.
 5. A port in ``ingress`` mode without a number gets one from 30000 to 32767: its former number if possible, or else
    the first free one. In ``host`` mode, the Docker Engine of each task's host chooses a missing number.
+6. A port that an update with canaries has removed stays reserved for the stable version until the promotion.
 
 An ``ingress`` port that is in use is refused when the service is created or changed, because nothing would report
 it later: every host forwards the port to the service, whatever else listens there.
@@ -21,6 +22,10 @@ from msgspec.structs import replace
 from pyswarm.common.drbd.replication_network import replication_port
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
+from pyswarm.common.services.published_ports import (
+    ports_of,
+)
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Node, PortConfig, Service, Task
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.transports import uses_wireguard, wireguard_port
@@ -53,18 +58,18 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
     service. Raises InvalidArgument for a port that is taken or reserved, and FailedPrecondition if none is left to
     choose from. Errors name only services in ``visible``, the part of the store that the calling user may see.
     """
-    spec = service.spec.endpoint_spec
-    if spec is None or not spec.ports:
+    wanted = ports_of(versions_of(service).newest.spec)
+    if not wanted:
         return ()
     before = view.services.get(service.id)
-    held = before.endpoint.ports if before is not None else ()
+    held = _held_ports(before) if before is not None else ()
     known = {(_key(port), port.publish_mode) for port in held}
     others = [other for other in view.services.values() if other.id != service.id]
     # A host that is away does not count as listening on anything.
     nodes = [node for node in view.nodes.values() if not node.status.is_away]
     own = own_ports(view)
-    new = [port for port in spec.ports if port.published_port and (_key(port), port.publish_mode) not in known]
-    taken = {_key(port) for other in others for port in other.endpoint.ports} | own.keys()
+    new = [port for port in wanted if port.published_port and (_key(port), port.publish_mode) not in known]
+    taken = {_key(port) for other in others for port in _held_ports(other)} | own.keys()
     if new:
         # The ports in use are indexed first, as there may be a thousand new ports.
         holders, engine_chosen = _holders(others), _engine_chosen_ports(view, others)
@@ -72,17 +77,24 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
         reserved = {"ingress": own, "host": own | _replication_ports(view)}
         for port in new:
             if (owner := reserved[port.publish_mode].get(_key(port))) is not None:
-                in_use = {*taken, *engine_chosen, *map(_key, spec.ports)}
+                in_use = {*taken, *engine_chosen, *map(_key, wanted)}
                 raise _reserved_refusal(port, owner, _free_numbers(port.protocol, in_use, set(listeners)))
             _check_free(port, holders.get(_key(port), ()), listeners, visible)
             _check_not_engine_chosen(port, engine_chosen, visible)
-    return _choose(spec.ports, held, taken, nodes)
+    return _choose(wanted, held, taken, nodes)
+
+
+def _held_ports(service: Service) -> Sequence[PortConfig]:
+    """Returns the ports that a service publishes, and those that are reserved for its stable version."""
+    if service.canaries is None:
+        return service.endpoint.ports
+    return list(dict.fromkeys(port for version in versions_of(service).running for port in version.endpoint.ports))
 
 
 def _holders(services: Iterable[Service]) -> dict[PortKey, list[tuple[Service, PortConfig]]]:
     found: dict[PortKey, list[tuple[Service, PortConfig]]] = {}
     for service in services:
-        for port in service.endpoint.ports:
+        for port in _held_ports(service):
             found.setdefault(_key(port), []).append((service, port))
     return found
 
@@ -133,6 +145,11 @@ def _check_free(
         # Services may share a port in ``host`` mode, as their tasks then run on different nodes.
         if "ingress" in (port.publish_mode, held.publish_mode):
             _refuse_if_hidden(port, other, visible)
+            if held not in other.endpoint.ports:
+                raise _refused(
+                    f"port '{number}' is reserved for a rollback of service '{other.spec.name}': "
+                    "choose another port, or take this port once the canaries of that service are promoted"
+                )
             kind = "a host-published" if held.publish_mode == "host" else "an ingress"
             raise _refused(
                 f"port '{number}' is already in use by service '{other.spec.name}' ({other.id}) as {kind} port"
@@ -195,7 +212,7 @@ def require_unpublished(view: View, port: int) -> None:
     after it, on which the manager would accept joining nodes.
     """
     for service in view.services.values():
-        for held in service.endpoint.ports:
+        for held in _held_ports(service):
             if held.protocol == "tcp" and held.published_port in (port, port + 1):
                 raise InvalidArgument(
                     f"port {held.published_port} is published by service {service.spec.name}: this host needs "

@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 from itertools import chain
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Network, Service, VirtualIP
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.pool import overflow_numbers, reserved_numbers
@@ -31,18 +32,21 @@ def virtual_ips(view: View, service: Service, mesh_network_id: str = "") -> tupl
     network other than ``ingress`` has no address left.
 
     The routing mesh does not need the virtual IP on ``ingress``, so the service does without it if that network
-    has no address left. A fixed address takes the place of the virtual IP on its network.
+    has no address left. A fixed address takes the place of the virtual IP on its network. While canaries wait,
+    the networks of both versions count, and the stable version decides about a network that both have.
     """
-    if not service.has_vips:
-        return ()
+    versions = versions_of(service)
+    is_wanted: dict[str, bool] = {}
+    for version in versions.running:
+        mesh_id = mesh_network_id if version is versions.newest else version.endpoint.mesh_network_id
+        has_vips = version.spec.endpoint_spec is None or version.spec.endpoint_spec.mode != "dnsrr"
+        for network_id in (*(attachment.target for attachment in version.template.networks), mesh_id):
+            is_wanted[network_id] = has_vips and network_id not in version.template.fixed_addresses
     present = {vip.network_id: vip for vip in service.endpoint.virtual_ips}
     found = []
-    attached = [attachment.target for attachment in service.spec.task_template.networks]
-    if mesh_network_id and mesh_network_id not in attached:
-        attached.append(mesh_network_id)
-    for network_id in attached:
+    for network_id in filter(is_wanted.get, is_wanted):
         network = view.networks.get(network_id)
-        if network is None or not network.subnet or network_id in service.spec.task_template.fixed_addresses:
+        if network is None or not network.subnet or network_id in versions.newest.template.fixed_addresses:
             continue
         vip = present.get(network.id)
         if vip is None or not _may_keep(view, service, network, vip):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKey, FileUse, file_uses
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import ContainerSpec, Service, ServiceSpec, TaskSpec
 
 #: The id of a version for each secret or config.
@@ -25,11 +26,8 @@ def followed(template: TaskSpec) -> dict[FileKey, str]:
 
 
 def following_specs(service: Service) -> list[ServiceSpec]:
-    """Returns the service's specs that get new versions: its current spec and, while it has canaries, the previous
-    spec, which its other replicas run.
-    """
-    stable = service.previous_spec if service.canaries is not None else None
-    return [service.spec] if stable is None else [service.spec, stable]
+    """Returns the service's specs that get new versions: that of each version that it runs, the newest first."""
+    return [version.spec for version in versions_of(service).running]
 
 
 def followed_by(specs: Sequence[ServiceSpec]) -> dict[FileKey, str]:
@@ -77,13 +75,3 @@ def newer_versions(service: Service) -> dict[FileKey, str]:
         return {}
     before, present = followed(service.previous_spec.task_template), followed(service.spec.task_template)
     return {key: new for key, new in present.items() if number_of(new) > number_of(before.get(key, new))}
-
-
-def only_brings_versions(service: Service) -> bool:
-    """Returns whether the service's last update has changed its task template, and only in the versions of secrets
-    and configs. Returns False if the update also brought a new build of the service's image.
-    """
-    if service.previous_spec is None or service.has_new_build:
-        return False
-    before, present = service.previous_spec.task_template, service.spec.task_template
-    return before != present and with_versions(before, followed(present)) == present

@@ -39,13 +39,14 @@ _SAMPLE_VALUES = TemplateValues(service_id="s", service_name="s", task_slot="1")
 _OF_ONE_TASK = frozenset({".Task.ID", ".Task.Name"})
 
 
-def keeps_data(service: Service) -> bool:
+def keeps_data(service: Service, spec: ServiceSpec | None = None) -> bool:
     """Returns whether the service's tasks stay on the node with their data, which is in a named volume or in a
     recorded path. A replica's next task then finds the data of its present task, so the two must not run at the
-    same time.
+    same time. ``spec`` is the service's current spec unless it is given.
     """
-    mounts = service.spec.task_template.container_spec.mounts
-    return follows(service.spec.pyswarm) and any(holds_data(m) or _is_recorded(service, m) for m in mounts)
+    spec = spec or service.spec
+    mounts = spec.task_template.container_spec.mounts
+    return follows(spec.pyswarm) and any(holds_data(m) or _is_recorded(service, m) for m in mounts)
 
 
 def _is_recorded(service: Service, mount: Mount) -> bool:

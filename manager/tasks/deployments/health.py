@@ -22,6 +22,7 @@ from pyswarm.common.services.readiness import (
     readiness_of,
     wanted_global_slots,
 )
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Dependency, Service, ServiceSpec, Task, TaskState
 from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.consensus.state import View
@@ -105,7 +106,9 @@ def _slots_of(view: View, service: Service, now: datetime) -> ServiceSlots:
     serving, completed = [], set()
     for task in tasks:
         is_done = task.status.state is TaskState.COMPLETE and task.spec.restart_policy.condition != "any"
-        if not (is_done or task.is_serving) or not is_clean(service, task, view.nodes.get(task.node_id)):
+        if not (is_done or task.is_serving) or not is_clean(
+            versions_of(service).newest, task, view.nodes.get(task.node_id)
+        ):
             continue
         if is_done:
             completed.add(task.slot_key)

@@ -1,8 +1,8 @@
 """Merges into a service's spec from an earlier deployment what a rollback of its Compose project must keep of the
 service's present spec. Pure.
 
-- A rollback must not lift an access restriction, so the present passwords of domains and the allowed client
-  networks stay.
+- A rollback must not lift an access restriction, so the present passwords of domains, the allowed client
+  networks and the addresses of ports stay.
 - The secrets that the user has rotated stay, and so do the volumes that the service has now. Both go back only if
   the data is rolled back too.
 - The host on which clients expect the service's ports stays.
@@ -26,6 +26,9 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.port_families import kept_families
+from pyswarm.common.services.published_ports import (
+    with_present_addresses,
+)
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.manager.tasks.deployments.snapshot import is_credential
 
@@ -36,8 +39,10 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
     These are the labels that set the password of the service's domains, the client networks allowed for its
     domains and ports, and the limits of its ports to IPv4 or IPv6. A restriction that only ``spec`` has stays too.
-    If both specs have a password or a list of allowed networks, the value in ``present`` counts.
+    If both specs have a password or a list of allowed networks, the value in ``present`` counts. A port keeps its
+    present address.
     """
+    spec = with_present_addresses(spec, present)
     kept = {}
     for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
         value = labels_of(present).get(label, "")

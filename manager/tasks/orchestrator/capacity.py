@@ -3,7 +3,8 @@
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from pyswarm.common.types import Node, Service, Task
+from pyswarm.common.services.service_versions import ServiceVersion
+from pyswarm.common.types import Node, Task
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
 
@@ -42,15 +43,15 @@ class ServiceCapacity:
 
 
 def count_room(
-    service: Service, fitness: Fitness, nodes: Mapping[str, Node], wanted: Iterable[Task], created: int
+    version: ServiceVersion, fitness: Fitness, nodes: Mapping[str, Node], wanted: Iterable[Task], created: int
 ) -> ServiceCapacity:
-    """Returns how many more tasks of the service fit on the nodes under its maximum of replicas per node.
+    """Returns how many more tasks of the version fit on the nodes under its maximum of replicas per node.
 
     ``nodes`` are all nodes, ``wanted`` are the service's tasks that are to keep running, and ``created`` is the
     number of tasks that the plan creates.
     """
-    limit = service.spec.task_template.placement.max_replicas
-    if not limit or service.spec.mode.is_global:
+    limit = version.template.placement.max_replicas
+    if not limit or version.spec.mode.is_global:
         return ServiceCapacity()
     taken = Counter(task.node_id for task in wanted if not task.status.state.ended)
     free = sum(max(limit - taken[node.id], 0) for node in nodes.values() if fitness.is_open(node))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import caused
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.types import (
     RegistryAuth,
     Service,
@@ -24,7 +25,15 @@ from pyswarm.common.types.service import ServiceRecovery
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
 from pyswarm.manager.consensus.state.containment import owner_of
 from pyswarm.manager.consensus.state.retries import ObjectRetries
-from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, with_history_event
+from pyswarm.manager.consensus.state.taskhistory import (
+    HELD,
+    KEPT,
+    MADE,
+    RELEASED,
+    STOPPED,
+    given_up,
+    with_history_event,
+)
 from pyswarm.manager.resources.fileversions.following import followed_by, following_specs
 from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
@@ -49,7 +58,6 @@ from pyswarm.manager.tasks.orchestrator.actions import (
     TaskAction,
     WaitFor,
 )
-from pyswarm.manager.tasks.orchestrator.canaries import as_stable_task, for_slot, with_update_status
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of
 from pyswarm.manager.tasks.orchestrator.old_settings import with_settings_for_pause
 from pyswarm.manager.tasks.orchestrator.past_failures import failures_up_to
@@ -61,6 +69,7 @@ from pyswarm.manager.tasks.orchestrator.start_terms import (
     must_listen,
     released_from_ports,
 )
+from pyswarm.manager.tasks.orchestrator.transitions import with_update_status
 
 
 async def commit_steps(
@@ -153,10 +162,16 @@ def carry_out(tx: Transaction, step: Step) -> bool:
 
 def create_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     """Creates a task of the service, and returns it as it is stored."""
-    target = for_slot(service, action.slot or action.node_id)
-    task = _new_task(tx, target, action)
-    if target is not service:
-        task = as_stable_task(service, task, tx.now)
+    versions = versions_of(service)
+    version = versions.for_slot(action.slot or action.node_id)
+    task = _new_task(tx, service, version, action)
+    if version is not versions.newest:
+        why = "the stable version, because the update is not promoted"
+        task = with_history_event(
+            task, TaskEvent(at=tx.now, event=KEPT, why=why, spec_version=service.spec_version)
+        )
+        # The task requires the same of a node as the slot's old task did.
+        task = replace(task, may_lack_node=True)
     task = with_image_volumes(tx.view.volumes.values(), task)
     tx.create(task)
     return tx.view.tasks.get(task.id) or task
@@ -256,34 +271,34 @@ def _with_desired_state(tx: Transaction, task: Task, action: ChangeTask) -> Task
     return replace(task, desired_state=action.desired, waiting_for="")
 
 
-def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
+def _new_task(tx: Transaction, service: Service, version: ServiceVersion, action: CreateTask) -> Task:
     made = TaskEvent(
         at=tx.now,
         event=MADE,
-        why=_made_because(service, action),
+        why=_made_because(version, action),
         detail=action.detail,
-        spec_version=service.spec_version,
+        spec_version=version.number,
     )
-    extras = service.spec.pyswarm
+    extras = version.spec.pyswarm
     reason, cause = caused(action.reason)
     task = Task(
         id=new_id(),
         service_id=service.id,
-        service_name=service.spec.name,
-        service_labels=service.spec.labels,
+        service_name=version.spec.name,
+        service_labels=version.spec.labels,
         slot=action.slot,
         node_id=action.node_id,
-        spec=service.spec.task_template,
+        spec=version.template,
         status=TaskStatus(timestamp=tx.now, state=TaskState.NEW, message="created"),
         desired_state=action.desired,
-        ports=service.endpoint.ports,
-        mesh_network_id=service.endpoint.mesh_network_id,
-        domain_port=domain_port_of(service),
-        domain_target=service.endpoint.domain_target,
+        ports=version.endpoint.ports,
+        mesh_network_id=version.endpoint.mesh_network_id,
+        domain_port=domain_port_of(version),
+        domain_target=version.endpoint.domain_target,
         reason=reason,
         cause=cause,
         log_driver=cluster.spec.log_driver if (cluster := tx.view.cluster) is not None else None,
-        spec_version=service.spec_version,
+        spec_version=version.number,
         job_iteration=_iteration(service),
         waiting_for=action.waiting_for,
         restarts=action.restarts,
@@ -293,10 +308,10 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
         replaces=action.replaces,
         history=(made,),
     )
-    if service.pull_auth.value:
-        task = replace(task, pull_auth=RegistryAuth(value=service.pull_auth.value))
-    task = with_settings_for_pause(tx.view, service, task, tx.now)
-    task = _with_start_terms(tx, service, task)
+    if version.pull_auth.value:
+        task = replace(task, pull_auth=RegistryAuth(value=version.pull_auth.value))
+    task = with_settings_for_pause(tx.view, service, version, task, tx.now)
+    task = _with_start_terms(tx, service, version, task)
     return (
         with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
         if action.held_for
@@ -304,16 +319,16 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
     )
 
 
-def _with_start_terms(tx: Transaction, service: Service, task: Task) -> Task:
+def _with_start_terms(tx: Transaction, service: Service, version: ServiceVersion, task: Task) -> Task:
     """Returns a new task with the terms of its start, and with the failures that came before it."""
     view = tx.view
     in_slot = view.tasks.by_slot(service.id, task.slot_key)
     earlier = sorted(in_slot, key=lambda other: other.created_at, reverse=True)
-    if task.spec_version != service.spec_version:
+    if task.spec_version != version.number:
         # The task has kept the old settings, so the attempts of the new release say nothing about it.
         earlier = [other for other in earlier if other.spec_version == task.spec_version]
     task = with_facts_of_predecessor(view, service, task, earlier)
-    task = replace(task, must_listen=must_listen(view, service, task, earlier))
+    task = replace(task, must_listen=must_listen(view, version, task, earlier))
     return replace(
         task,
         inherited_ports=inherited_ports(view, service, task, earlier),
@@ -322,15 +337,15 @@ def _with_start_terms(tx: Transaction, service: Service, task: Task) -> Task:
     )
 
 
-def _made_because(service: Service, action: CreateTask) -> str:
+def _made_because(version: ServiceVersion, action: CreateTask) -> str:
     """Returns the reason for a new task as its history shows it. That is the action's reason, except that
     ``scale`` becomes ``job runs`` for a job, and ``service created`` for a service that was never updated.
     """
     if action.reason != SCALE:
         return caused(action.reason).text
-    if service.spec.mode.is_job:
+    if version.spec.mode.is_job:
         return JOB_RUNS
-    return SCALE if service.spec_version else CREATED
+    return SCALE if version.number else CREATED
 
 
 def _iteration(service: Service) -> int | None:

@@ -5,8 +5,9 @@ import msgspec
 from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.update_order import declared_ports
+from pyswarm.common.services.service_versions import ServiceVersion
 from pyswarm.common.services.task_texts import without_task_prefix
-from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.types import Task, TaskState
 from pyswarm.common.types.base import docker_name
 from pyswarm.manager.tasks.orchestrator.dirty import has_other_build, has_other_ports
 
@@ -14,21 +15,21 @@ from pyswarm.manager.tasks.orchestrator.dirty import has_other_build, has_other_
 MAX_DETAIL_CHARS = 200
 
 
-def changes_of(task: Task, service: Service) -> str:
-    """Describes how the service's current spec differs from a task's, as in ``image busybox:1.35 -> 1.36,
+def changes_of(task: Task, version: ServiceVersion) -> str:
+    """Describes how a version's spec differs from a task's, as in ``image busybox:1.35 -> 1.36,
     Env``.
     """
-    old, new = without_volumes(task.spec), service.spec.task_template
+    old, new = without_volumes(task.spec), version.template
     changed = []
     before, after = old.container_spec.image, new.container_spec.image
     if before != after:
         changed.append(f"image {before} -> {after}")
-    elif has_other_build(service, task):
+    elif has_other_build(version, task):
         changed.append(f"another build of image {after}")
     changed += [name for name in _differing_fields(old.container_spec, new.container_spec) if name != "Image"]
     changed += [name for name in _differing_fields(old, new) if name != "ContainerSpec"]
-    if has_other_ports(service, task):
-        changed.append("published ports" if task.ports != service.endpoint.ports else "domains")
+    if has_other_ports(version, task):
+        changed.append("published ports" if task.ports != version.endpoint.ports else "domains")
     return ", ".join(changed)[:MAX_DETAIL_CHARS]
 
 

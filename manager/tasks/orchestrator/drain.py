@@ -10,6 +10,7 @@ from typing import Final
 
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import SECOND_NS, Node, NodeAvailability, NodeState, Service, Task, TaskState
 from pyswarm.manager.consensus.state.taskhistory import told_to_end_at
 from pyswarm.manager.resources.volume_records.mounts import keeps_data
@@ -39,7 +40,9 @@ def stops_last(service: Service, task: Task) -> bool:
     """Returns whether the task is among those that stop last when its node is drained: it is running, keeps data
     in a volume or host path that ties its replica to the node, and belongs to no job service.
     """
-    has_data = keeps_data(service) or bool(added_volumes(task.spec))
+    has_data = keeps_data(service, versions_of(service).for_slot(task.slot_key).spec) or bool(
+        added_volumes(task.spec)
+    )
     return has_data and task.status.state is TaskState.RUNNING and not service.spec.mode.is_job
 
 

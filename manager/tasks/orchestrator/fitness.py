@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
+from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, Service, Task, TaskState
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import keeps_data
@@ -20,24 +21,30 @@ _NOTHING = Resources()
 
 
 class Fitness:
-    """Decides which nodes can keep a service's tasks, and which can take new tasks, by the service's current spec.
+    """Decides which nodes can keep a service's tasks, and which can take new tasks.
 
-    ``overbooked`` are the IDs of the tasks whose node no longer has the resources that they reserve.
+    ``overbooked`` are the IDs of the tasks whose node no longer has the resources that they reserve. The nodes
+    are judged for ``version``, or else for the service's newest version.
     """
 
     def __init__(
-        self, service: Service, nodes: Mapping[str, Node], overbooked: Collection[str] = frozenset()
+        self,
+        service: Service,
+        nodes: Mapping[str, Node],
+        overbooked: Collection[str] = frozenset(),
+        version: ServiceVersion | None = None,
     ) -> None:
         self._service = service
+        self._version = version = version or versions_of(service).newest
         self._nodes = nodes
         self._overbooked = overbooked
-        self._placement = service.spec.task_template.placement
+        self._placement = version.template.placement
         self._constraints = constraints.readable(self._placement.constraints)
-        self._platform = PlatformNeeds.of_service(service.spec)
+        self._platform = PlatformNeeds.of_service(version.spec)
         self._matching: dict[str, bool] = {}
         self._can_keep_tasks: dict[str, bool] = {}
-        self._late_refusal = _why_not_start_first(service)
-        self._may_fit_one_node = _may_fit_one_node_only(service)
+        self._late_refusal = _why_not_start_first(service, version)
+        self._may_fit_one_node = _may_fit_one_node_only(service, version)
         if service.spec.mode.is_global and nodes and not any(map(self._is_active_and_matches, nodes.values())):
             # No node can run this image, so platforms are ignored here. Otherwise an update to the image would
             # stop all tasks at once, and complete. This way the scheduler refuses the first new task, and the
@@ -177,7 +184,7 @@ class Fitness:
 
     def _why_stops_first(self, task: Task) -> str:
         """Returns why a drain cannot start a replacement beside the task, or an empty string if it can."""
-        if not self._late_refusal and runs_database(self._service.spec, task):
+        if not self._late_refusal and runs_database(self._version.spec, task):
             return "its database must not have two writers"
         return self._late_refusal
 
@@ -193,38 +200,38 @@ class Fitness:
         )
 
 
-def _why_not_start_first(service: Service) -> str:
+def _why_not_start_first(service: Service, version: ServiceVersion) -> str:
     """Returns why a drain cannot start a replacement beside a running task of the service, or an empty string if
     it can.
 
     It cannot for a job, a global service, a service with a fixed host port or address, and a service whose tasks
     stay with their data.
     """
-    spec = service.spec
+    spec = version.spec
     if spec.mode.is_job or spec.mode.is_global:
         return f"a task of a {spec.mode.kind} service has no second"
-    if part := service.endpoint.exclusive_part:
+    if part := version.endpoint.exclusive_part:
         return f"its {part} must be let go first"
-    if keeps_data(service):
+    if keeps_data(service, version.spec):
         return "its volume is on that node"
     return ""
 
 
-def _may_fit_one_node_only(service: Service) -> bool:
+def _may_fit_one_node_only(service: Service, version: ServiceVersion) -> bool:
     """Returns whether something in the service's spec, such as a constraint or a volume, may keep a task off other
     nodes.
 
     Tasks that fit on any node are told to stop as soon as their node is down, without waiting for a replacement to
     be placed.
     """
-    template = service.spec.task_template
+    template = version.template
     reserved = template.resources.reservations
     return (
         service.spec.mode.is_global
         or bool(template.placement.constraints or template.placement.max_replicas)
         or reserved != _NOTHING
-        or any(p.publish_mode == "host" and p.published_port for p in service.endpoint.ports)
-        or keeps_data(service)
+        or any(p.publish_mode == "host" and p.published_port for p in version.endpoint.ports)
+        or keeps_data(service, version.spec)
     )
 
 

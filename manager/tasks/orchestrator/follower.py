@@ -27,9 +27,7 @@ from pyswarm.manager.resources.fileversions.following import (
     with_versions,
 )
 from pyswarm.manager.resources.fileversions.present import newest_of, with_newest
-from pyswarm.manager.tasks.orchestrator.canaries import with_kept_canaries
-from pyswarm.manager.tasks.orchestrator.plan_rollback import updated
-from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 
 #: How long the client of a deployment may need for its next step, such as asking a registry for an image.
 DEPLOYMENT_TIMEOUT_S = 30.0
@@ -154,7 +152,5 @@ def _apply_new_versions(tx: Transaction, service_id: str) -> bool:
     found = due_for(tx.view, service) if service is not None else None
     if service is None or found is None:
         return False
-    on_trial = is_on_trial(service, tx.view.tasks.by_service(service.id), tx.view.nodes.get, tx.now)
-    changed = updated(service, found.spec, on_trial=on_trial)
-    tx.update(with_kept_canaries(service, changed, stable_versions=found.stable_versions))
+    tx.update(after_change(tx, service, found.spec, Trigger.UPDATE, found.stable_versions))
     return True

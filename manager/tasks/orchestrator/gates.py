@@ -2,14 +2,16 @@
 ``features/dependencies.py`` decides when the gate opens. Pure.
 """
 
+from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.types import Service
 
 
-def is_gated(service: Service) -> bool:
+def is_gated(service: Service, version: ServiceVersion | None = None) -> bool:
     """Returns whether the service depends on other services and has no record yet that they have met their
-    conditions, so that its new tasks must not start.
+    conditions, so that its new tasks must not start. ``version`` is the newest version unless it is given.
     """
-    is_first_start = bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
+    version = version or versions_of(service).newest
+    is_first_start = bool(version.spec.pyswarm.depends_on) and version.dependencies_met is None
     return is_first_start or waits_after_recovery(service)
 
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import DecisionCause
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
@@ -310,7 +311,7 @@ class Orchestrator(StoreLoop):
     async def _plan_tasks(self, service: Service, tasks: Sequence[Task], omitted: OmittedSlots) -> Plan:
         """Returns the plan for the slots that have these tasks. ``omitted`` counts the service's other slots."""
         view = self.store.view
-        limited = service.spec.task_template.placement.max_replicas > 0
+        limited = any(version.template.placement.max_replicas for version in versions_of(service).running)
         nodes = _nodes_of(view, None if service.spec.mode.is_global or limited else tasks)
         (now_s, since_s), evicted = self._times(), self._overbooked_task_ids()
         if (of_features := plan_from_other_services(view, service, tasks, timestamp(now_s))) is not None:
@@ -350,8 +351,10 @@ class Orchestrator(StoreLoop):
         for key in keys:
             if isinstance(key, str) and (node := view.nodes.get(key)) is not None:
                 nodes[key] = node
-        platform = PlatformNeeds.of_service(service.spec)
-        if service.spec.mode.is_global and not all(map(platform.are_met_by, nodes.values())):
+        platforms = (PlatformNeeds.of_service(version.spec) for version in versions_of(service).running)
+        if service.spec.mode.is_global and not all(
+            needs.are_met_by(n) for needs in platforms for n in nodes.values()
+        ):
             # Whether such a node gets a task depends on whether any other node can run the image.
             return None
         now_s, since_s = self._times()
@@ -453,7 +456,8 @@ class Orchestrator(StoreLoop):
         node = view.nodes.get(task.node_id)
         if node is None:
             return True
-        if Fitness(service, {node.id: node}, self._overbooked.get(node.id, ())).lost_because(task):
+        version = versions_of(service).for_slot(task.slot_key)
+        if Fitness(service, {node.id: node}, self._overbooked.get(node.id, ()), version).lost_because(task):
             return True
         # A task on a node that is down may have been kept until this replacement was placed.
         return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(task))

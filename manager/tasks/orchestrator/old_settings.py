@@ -20,6 +20,7 @@ from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, innermost, source_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.published_ports import allowed_by, kept_by_automatic_rollback
+from pyswarm.common.services.service_versions import ServiceVersion
 from pyswarm.common.types import (
     EndpointSpec,
     NodeAvailability,
@@ -52,10 +53,12 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settin
 from pyswarm.manager.tasks.scheduler import constraints
 
 
-def with_settings_for_pause(view: View, service: Service, task: Task, at: datetime) -> Task:
+def with_settings_for_pause(
+    view: View, service: Service, version: ServiceVersion, task: Task, at: datetime
+) -> Task:
     """Returns a new task with the settings of the old task that it replaces, if the service's update is paused.
 
-    ``task`` has the service's current spec. The tasks that it replaces must have been told to stop in ``view``,
+    ``task`` has its slot's ``version``. The tasks that it replaces must have been told to stop in ``view``,
     unless they run until it does.
     """
     if not (is_halted(service) and can_keep_old_settings(service)):
@@ -63,12 +66,12 @@ def with_settings_for_pause(view: View, service: Service, task: Task, at: dateti
     old = _replaced_task(view.tasks.by_slot(service.id, task.slot_key))
     if old is None:
         return task
-    if is_clean(service, old, view.nodes.get(old.node_id)):
+    if is_clean(version, old, view.nodes.get(old.node_id)):
         # The reason has to outlast the restarts of the new release.
         noted = update_despite_pause(service, old)
         return task if noted is None else with_history_event(task, replace(noted, at=at))
-    spec = _spec_of(old, service)
-    if obstacle := _obstacle(view, service, old, spec):
+    spec = _spec_of(old, version)
+    if obstacle := _obstacle(view, service, version, old, spec):
         why = "got the new settings although the update is paused"
         event = TaskEvent(at=at, event=UPDATED, why=why, detail=obstacle, spec_version=service.spec_version)
         return with_history_event(task, event)
@@ -106,15 +109,15 @@ def _replaced_task(in_slot: Sequence[Task]) -> Task | None:
     return last
 
 
-def _spec_of(old: Task, service: Service) -> ServiceSpec:
+def _spec_of(old: Task, version: ServiceVersion) -> ServiceSpec:
     """Returns the spec that an old task was made from, with the access restrictions that a rollback would keep."""
     spec = replace(
-        service.spec,
+        version.spec,
         labels=old.service_labels,
         task_template=without_volumes(old.spec),
         endpoint_spec=EndpointSpec(ports=old.ports),
     )
-    return replace(spec, labels=spec.labels | kept_by_automatic_rollback(service.spec, spec))
+    return replace(spec, labels=spec.labels | kept_by_automatic_rollback(version.spec, spec))
 
 
 def _with_usable_constraints(view: View, new: Task, old: Task, kept: TaskSpec) -> TaskSpec:
@@ -144,12 +147,12 @@ def _with_usable_constraints(view: View, new: Task, old: Task, kept: TaskSpec) -
     return replace(kept, placement=replace(kept.placement, constraints=present))
 
 
-def _obstacle(view: View, service: Service, old: Task, spec: ServiceSpec) -> str:
+def _obstacle(view: View, service: Service, version: ServiceVersion, old: Task, spec: ServiceSpec) -> str:
     """Returns why the replacement of ``old`` cannot have the old ``spec``, or an empty string if it can."""
     tasks = view.tasks.by_service(service.id)
-    if data := _data_of_later_release(service, old, tasks):
+    if data := _data_of_later_release(version, old, tasks):
         return f"the new release has run on {data}"
-    if gone := first_missing(view, spec) or _missing_ingress(view, old) or _forgotten_path(service, spec):
+    if gone := first_missing(view, spec) or _missing_ingress(view, old) or _forgotten_path(service, version, spec):
         return f"{gone} is gone"
     if any(_lacked_image(task, old) for task in tasks):
         return f"the old image {spec.image} is gone"
@@ -163,26 +166,26 @@ def _obstacle(view: View, service: Service, old: Task, spec: ServiceSpec) -> str
     return ""
 
 
-def _data_of_later_release(service: Service, old: Task, tasks: Sequence[Task]) -> str:
+def _data_of_later_release(version: ServiceVersion, old: Task, tasks: Sequence[Task]) -> str:
     """Names a volume or path of ``old`` on which a task of a later release may have run. Returns an empty string
     if there is none.
     """
     if not old.spec.container_spec.mounts:
         return ""
     # Scaling raises the version too, and a rollback brings an old release back under a new version.
-    version = max(task.spec_version for task in tasks if is_same_release(task, old))
-    later = (task for task in tasks if task.spec_version > version and may_have_run(task))
-    return next(filter(None, (written_data(service.spec, old, task) for task in later)), "")
+    number = max(task.spec_version for task in tasks if is_same_release(task, old))
+    later = (task for task in tasks if task.spec_version > number and may_have_run(task))
+    return next(filter(None, (written_data(version.spec, old, task) for task in later)), "")
 
 
 def _missing_ingress(view: View, old: Task) -> str:
     return "the ingress network" if old.mesh_network_id and old.mesh_network_id not in view.networks else ""
 
 
-def _forgotten_path(service: Service, spec: ServiceSpec) -> str:
+def _forgotten_path(service: Service, version: ServiceVersion, spec: ServiceSpec) -> str:
     """Names a path that the old ``spec`` writes to, and that no longer keeps the service's tasks on its host."""
     recorded = recordable(spec.labels.get(PATHS_LABEL, ""))
-    present = set(map(source_of, service.spec.task_template.container_spec.mounts))
+    present = set(map(source_of, version.template.container_spec.mounts))
     for mount in spec.task_template.container_spec.mounts:
         path = source_of(mount)
         if path in recorded and not (mount.read_only or path in present or innermost(service.paths, path)):

@@ -5,14 +5,13 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pyswarm.common.causes import Caused, UpdateCause, caused
+from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.types import (
     EPOCH,
     Node,
     NodeState,
-    RestartPolicy,
     Service,
     Task,
-    TaskSpec,
     TaskState,
     timestamp,
 )
@@ -22,7 +21,6 @@ from pyswarm.manager.consensus.state.taskhistory import (
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.resources.volume_records.shared_databases import outlasts_silence
-from pyswarm.manager.tasks.orchestrator.canaries import is_canary, stable_service
 from pyswarm.manager.tasks.orchestrator.capacity import ServiceCapacity
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -64,17 +62,15 @@ class PlanContext:
         self.service = service
         self.omitted = omitted
         self.emptying = emptying
-        self.fitness = Fitness(service, nodes, overbooked)
-        #: The service as the slots other than its canaries see it.
-        self._stable = stable_service(service)
-        self._stable_fitness = (
-            self.fitness if self._stable is service else Fitness(self._stable, nodes, overbooked)
-        )
+        self.versions = versions_of(service)
+        newest, stable = self.versions.newest, self.versions.stable
+        self._fitness = Fitness(service, nodes, overbooked, newest)
+        self._stable_fitness = self._fitness if stable is newest else Fitness(service, nodes, overbooked, stable)
         self.is_job = service.spec.mode.is_job
         #: The desired state of a task that is not held.
         self.goal = TaskState.COMPLETE if self.is_job else TaskState.RUNNING
-        self.template: TaskSpec = service.spec.task_template
-        self.policy: RestartPolicy = self.template.restart_policy
+        #: The limit of restarts if the restart policy has none; 0 for no limit.
+        self.default_max_attempts = 0
         self.nodes = nodes
         self._clean: dict[str, bool] = {}
         self.now_s = now_s
@@ -93,13 +89,9 @@ class PlanContext:
         """Requests that the service is planned again no later than ``at_s``."""
         self.wake_at_s = at_s if self.wake_at_s is None else min(self.wake_at_s, at_s)
 
-    def service_for(self, slot_key: int | str) -> Service:
-        """Returns the service with the spec that this slot is to run."""
-        return self.service if is_canary(self.service, slot_key) else self._stable
-
-    def fitness_for(self, slot_key: int | str) -> Fitness:
-        """Returns what judges nodes by the spec that this slot is to run."""
-        return self.fitness if is_canary(self.service, slot_key) else self._stable_fitness
+    def fitness_for(self, version: ServiceVersion) -> Fitness:
+        """Returns what judges nodes for the tasks of one of the service's ``versions``."""
+        return self._fitness if version is self.versions.newest else self._stable_fitness
 
     def is_clean(self, task: Task) -> bool:
         """Returns whether the task is up to date with the spec that its slot is to run.
@@ -108,8 +100,8 @@ class PlanContext:
         """
         known = self._clean.get(task.id)
         if known is None:
-            service = self.service_for(task.slot_key)
-            known = self._clean[task.id] = is_clean(service, task, self.nodes.get(task.node_id))
+            version = self.versions.for_slot(task.slot_key)
+            known = self._clean[task.id] = is_clean(version, task, self.nodes.get(task.node_id))
         return known
 
     def is_kept(self, task: Task) -> bool:
@@ -134,11 +126,12 @@ class PlanContext:
         node = self.nodes.get(task.node_id)
         if node is None:
             return True
-        if finds_data(self.service.spec, task):
+        spec = self.versions.for_slot(task.slot_key).spec
+        if finds_data(spec, task):
             return False
         if node.status.state is NodeState.DOWN:
             return not outlasts_silence(task, self.service)
-        return not runs_database(self.service.spec, task) and self._hangs(task, node)
+        return not runs_database(spec, task) and self._hangs(task, node)
 
     def _hangs(self, task: Task, node: Node) -> bool:
         """Returns whether a task that was told to stop is ``HANGS_AFTER_S`` past its stop grace period. If not,

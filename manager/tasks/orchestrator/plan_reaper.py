@@ -16,6 +16,7 @@
 from collections.abc import Mapping, Sequence
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import SECOND_NS, Node, NodeState, RestartPolicy, Service, Task, TaskState
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
 from pyswarm.manager.resources.volume_records.lasting_data import writes_lasting_data
@@ -98,11 +99,16 @@ def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node
         return ""
     if task.is_wanted and (not task.service_id or node.runs_on):
         return ""
-    if service is not None and finds_data(service.spec, task):
+    if service is not None and _has_needed_data(service, task):
         return ""
     if outlasts_silence(task, service):
         return ""
     return "the task's node was down for 24 hours"
+
+
+def _has_needed_data(service: Service, task: Task) -> bool:
+    """Returns whether a replacement of the task, with any version that the service runs, would use its data."""
+    return any(finds_data(version.spec, task) for version in versions_of(service).running)
 
 
 def _is_obsolete(task: Task, service: Service | None) -> bool:
@@ -126,7 +132,9 @@ def _of_removed_node(kept: Sequence[Task], service: Service, nodes: Mapping[str,
     """
     if service.spec.mode.everywhere is None:
         return ()
-    return [t for t in kept if t.node_id not in nodes and t.status.state.ended and not finds_data(service.spec, t)]
+    return [
+        t for t in kept if t.node_id not in nodes and t.status.state.ended and not _has_needed_data(service, t)
+    ]
 
 
 def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: float) -> Sequence[Task]:
@@ -139,8 +147,9 @@ def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: 
     ordered = sorted(kept, key=lambda t: (t.created_at, t.id))
     if PROJECT_LABEL in service.spec.labels:
         history_limit = min(history_limit, _count_with_recent_images(ordered))
+    policies = (version.template.restart_policy for version in versions_of(service).running)
     excess = len(kept) - max(
-        history_limit, _needed_by_restart_policy(ordered, service.spec.task_template.restart_policy, now_s)
+        history_limit, *(_needed_by_restart_policy(ordered, policy, now_s) for policy in policies)
     )
     if excess <= 0:
         return ()

@@ -3,7 +3,8 @@
 - Slots are numbered from 1, and as many are alive as the service has replicas.
 - A slot is alive when it has a task that is to run, or a task that ended and is not restarted.
 - Scaling up first fills the slots that the service had before a user stopped it, then the lowest free slots.
-  Scaling down first removes slots without a node, then slots on the nodes that have the most, and canaries last.
+  Scaling down first removes slots without a node, then slots on the nodes that have the most. It keeps a stable
+  replica beside canaries.
 - All changes that a plan makes to one slot are one step, so that for example the stop of a task and the creation
   of its replacement are stored together.
 """
@@ -42,7 +43,7 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     alive = [slot for slot in slots.values() if slot.alive]
     missing = service.spec.replicas - planning.omitted.total - len(alive)
     if missing < 0:
-        for slot in _to_remove(alive, -missing):
+        for slot in _to_remove(planning, alive, -missing):
             slot.remove()
     elif missing > 0 and not _scale_up_waits(planning, list(slots.values())):
         _fill(planning, slots, missing)
@@ -57,7 +58,7 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
         slot.promote()
     plan = conclude(planning, status, steps_of(service, slots.values()), calm=is_calm(planning, alive))
     # The room under a maximum per node can only be counted from all slots.
-    is_limited = service.spec.task_template.placement.max_replicas > 0
+    is_limited = any(version.template.placement.max_replicas for version in planning.versions.running)
     if is_active(service) and status is None and not missing and not is_limited:
         return replace(plan, slot_states=slot_states(planning, slots.values()))
     return plan
@@ -130,7 +131,8 @@ def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
             if not task.replaces or task is not slot.successor:
                 wanted.append(task)
     created = sum(1 for slot in slots if slot.created is not None and not slot.created.replaces)
-    planning.room = count_room(planning.service, planning.fitness, planning.nodes, wanted, created)
+    newest = planning.versions.newest
+    planning.room = count_room(newest, planning.fitness_for(newest), planning.nodes, wanted, created)
     for slot in slots:
         if planning.room.is_short and slot.stop_to_make_room():
             planning.room.give()
@@ -190,11 +192,12 @@ def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) ->
             missing -= 1
 
 
-def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
+def _to_remove(planning: PlanContext, alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
     """Returns the ``excess`` slots to remove when a service is scaled down.
 
     Slots without a node go first, then slots on the nodes that have the most replicas of the service. Among
-    equals, slots that do not run yet go first, then the highest numbers. Canaries go last.
+    equals, slots that do not run yet go first, then the highest numbers. Canaries that are not ready or have
+    failed go before all others. The other canaries go last, except that one stable replica with a node stays.
     """
     copies: Counter[str] = Counter()
     ranked: list[tuple[bool, int, bool, int, PlannedSlot]] = []
@@ -202,8 +205,12 @@ def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
         node_id = _node_of(slot)
         copies[node_id] += 1
         ranked.append((not node_id, copies[node_id], not slot.is_running, slot.number, slot))
-    ranked.sort(key=lambda entry: (not entry[4].is_canary, *entry[:4]), reverse=True)
-    return [entry[4] for entry in ranked[:excess]]
+    ordered = [entry[4] for entry in sorted(ranked, key=lambda entry: entry[:4], reverse=True)]
+    stable = [slot for slot in ordered if not slot.is_canary]
+    canaries = [slot for slot in ordered if slot.is_canary]
+    ready = [slot for slot in canaries if not planning.paused and any(task.is_serving for task in slot.wanted)]
+    kept = [stable.pop()] if stable and not stable[-1].lacks_node else []
+    return [*(slot for slot in canaries if slot not in ready), *stable, *ready, *kept][:excess]
 
 
 def _node_of(slot: PlannedSlot) -> str:

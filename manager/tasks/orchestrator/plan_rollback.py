@@ -6,8 +6,6 @@
   rolled back.
 - A paused update or rollback stays paused until the service is changed. Scaling and relabelling do not resume it.
   One that has missed its progress deadline is also resumed when the service's volumes have a new node.
-- A change of the service makes its current spec the previous spec. The exception is a spec that is not yet known
-  to work (see ``trial.py``): scaling, resuming or forcing does not make that spec the target of a rollback.
 """
 
 import dataclasses
@@ -17,11 +15,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from pyswarm.common.causes import UpdateCause, UpdateFacts
-from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.update_messages import message_of
-from pyswarm.common.types import SECOND_NS, Service, ServiceSpec, UpdateConfig, UpdateStatus
-from pyswarm.manager.resources.fileversions.following import followed, only_brings_versions, with_versions
+from pyswarm.common.types import SECOND_NS, Service, UpdateConfig, UpdateStatus
 from pyswarm.manager.tasks.orchestrator import actions as act
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, last_change
 
 UPDATING: Final = "updating"
 PAUSED: Final = "paused"
@@ -130,86 +127,6 @@ def rolling_back(at: datetime, facts: UpdateFacts = _REQUESTED) -> UpdateStatus:
     return _status(ROLLBACK_STARTED, facts, at)
 
 
-def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
-    """Returns the service with the new ``spec``, and without update status and canaries. Its current spec and
-    registry credentials are kept as the previous ones, for a rollback.
-    """
-    return replace(
-        service,
-        spec=spec,
-        previous_spec=service.spec,
-        previous_pull_auth=service.pull_auth,
-        spec_version=service.version.index,
-        update_status=None,
-        canaries=None,
-        dependencies_met=_dependencies_met(service, spec),
-        previous_dependencies_met=service.dependencies_met,
-    )
-
-
-def _dependencies_met(service: Service, spec: ServiceSpec) -> datetime | None:
-    """Returns when the services that the service's next ``spec`` depends on met their conditions, or None if they
-    must still be awaited.
-
-    The time is kept if ``spec`` has the same dependencies as the current spec. It is also remembered for the
-    previous spec, so that a rollback does not wait for the current spec's dependencies. A job waits again for each
-    run.
-    """
-    wanted, before = spec.pyswarm.depends_on, service.previous_spec
-    if spec.mode.is_job:
-        return None
-    if wanted == service.spec.pyswarm.depends_on:
-        return service.dependencies_met
-    if before is not None and wanted == before.pyswarm.depends_on:
-        return service.previous_dependencies_met
-    return None
-
-
-def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
-    """Returns the service after an update to ``spec``, with its previous spec and update status set accordingly.
-
-    Scaling and relabelling do not affect an update or a rollback that is under way or paused. Any other change
-    clears the update status, so that a new update can begin. ``on_trial`` says that the current spec is not yet
-    known to work. A change that asks for the same tasks then keeps the previous spec as the target of a rollback,
-    unless it brings a new build of the image while the update is not paused.
-    """
-    present, changed = service.spec, replaced_spec(service, spec)
-    if only_scales_or_relabels(spec, present) and is_unfinished(service):
-        changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
-    before = service.previous_spec
-    if before is None or not on_trial or not _wants_same_tasks(spec, present):
-        return changed
-    if changed.has_new_build and not is_halted(service):
-        # A new build counts as another image, unless the current build is known to fail.
-        return changed
-    # The current spec may be bad, so this change must not make it the target of a rollback.
-    if spec.mode != present.mode:
-        before = replace(before, mode=spec.mode)
-    return replace(
-        changed,
-        previous_spec=before,
-        previous_pull_auth=service.previous_pull_auth,
-        previous_dependencies_met=service.previous_dependencies_met,
-    )
-
-
-def only_scales_or_relabels(spec: ServiceSpec, present: ServiceSpec) -> bool:
-    """Returns whether ``spec`` differs from the ``present`` spec, but only in its scale or its labels."""
-    return spec != present and replace(spec, labels=present.labels, mode=present.mode) == present
-
-
-def _wants_same_tasks(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    """Returns whether two service specs ask for equivalent tasks and have the same endpoint spec (published ports
-    and endpoint mode).
-
-    The counter of forced updates is ignored, and so is the version of each secret and config that names no fixed
-    version.
-    """
-    template = replace(spec.task_template, force_update=other.task_template.force_update)
-    template = with_versions(template, followed(other.task_template))
-    return means_same(template, other.task_template) and spec.endpoint_spec == other.endpoint_spec
-
-
 def completed(service: Service, at: datetime, failing: int = 0, unplaced: int = 0) -> UpdateStatus:
     """Returns the status of a completed rolling update or rollback.
 
@@ -254,7 +171,9 @@ def goes_back_on_failure(service: Service) -> bool:
     """Returns whether a failure of the service's present update would roll the service back."""
     if is_going_back(service) or service.previous_spec is None:
         return False
-    is_rotation = only_brings_versions(service) or bool(service.canaries and service.canaries.rotated_from)
+    is_rotation = (
+        bool(service.canaries and service.canaries.rotated_from) or last_change(service) is ChangeKind.ROTATION
+    )
     return config_of(service).failure_action == "rollback" or is_rotation
 
 

@@ -37,8 +37,7 @@ def plan_scheduled(
     if not schedule.is_running:
         changed = _when_idle(planning, status, schedule)
     else:
-        attempts = planning.policy.max_attempts or DEFAULT_MAX_ATTEMPTS
-        planning.policy = replace(planning.policy, max_attempts=attempts)
+        planning.default_max_attempts = DEFAULT_MAX_ATTEMPTS
         outdated = tuple(Step(service, (action,)) for action in _replace_outdated(planning, present))
         steps += outdated or run_steps(planning, present, former)
         is_over = not steps and all(_is_over(planning, task) for task in tasks)

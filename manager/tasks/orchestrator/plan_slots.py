@@ -24,8 +24,10 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from pyswarm.common.causes import DecisionCause
+from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import (
     SECOND_NS,
+    RestartPolicy,
     Service,
     Task,
     TaskState,
@@ -40,8 +42,8 @@ from pyswarm.manager.consensus.state.taskhistory import (
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database, written_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
-from pyswarm.manager.tasks.orchestrator.canaries import is_canary
 from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times, was_start_cut_short
+from pyswarm.manager.tasks.orchestrator.gates import is_gated
 from pyswarm.manager.tasks.orchestrator.move import move_among
 from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
@@ -72,7 +74,7 @@ class PlannedSlot:
     # A plan of a large service makes many slots.
     __slots__ = (
         "_fitness", "_former", "_is_open", "_planning", "_unreachable", "actions", "created", "done", "gave_up",
-        "leaving", "node_id", "number", "settled", "tasks", "wanted",
+        "leaving", "node_id", "number", "settled", "tasks", "version", "wanted",
     )  # fmt: skip
 
     def __init__(
@@ -91,7 +93,9 @@ class PlannedSlot:
         if len(self.tasks) > 1:
             self.tasks.sort(key=lambda t: (t.created_at, t.id))
         self._former = former
-        self._fitness = planning.fitness_for(self.key)
+        #: The version that the slot is to run.
+        self.version = planning.versions.for_slot(number or node_id)
+        self._fitness = planning.fitness_for(self.version)
         self._is_open = not node_id or self._fitness.is_open(planning.nodes.get(node_id))
         self.wanted: list[Task] = []
         #: Tasks that may still run on a node that is down. They are stopped only once the replacement is placed.
@@ -117,6 +121,17 @@ class PlannedSlot:
     def is_canary(self) -> bool:
         """Whether the slot runs a version that is not promoted yet."""
         return is_canary(self._planning.service, self.key)
+
+    @property
+    def policy(self) -> RestartPolicy:
+        """The restart policy of the slot's version."""
+        return self.version.template.restart_policy
+
+    @property
+    def _waits_for(self) -> str:
+        """The text that says which services the slot's new tasks are held for; empty if none."""
+        text = self._planning.waits_for
+        return text if text and is_gated(self._planning.service, self.version) else ""
 
     @property
     def order(self) -> tuple[int, str]:
@@ -152,9 +167,8 @@ class PlannedSlot:
     @property
     def must_run_alone(self) -> bool:
         """Whether the slot's old task has to stop before an update's new task starts, whatever the order says."""
-        service = self._planning.service
-        is_database = any(runs_database(service.spec, task) for task in self.wanted)
-        return is_database or bool(service.endpoint.exclusive_part)
+        is_database = any(runs_database(self.version.spec, task) for task in self.wanted)
+        return is_database or bool(self.version.endpoint.exclusive_part)
 
     @property
     def successor(self) -> Task | None:
@@ -207,7 +221,7 @@ class PlannedSlot:
         ``delay_s`` seconds, and while it waits for other services. ``replaces`` is the ID of a running task that
         is stopped only once the new task is prepared. ``ended`` is the task whose end calls for a restart.
         """
-        waits_for = self._planning.waits_for
+        waits_for = self._waits_for
         held_for = self._hold_reason(delay_s, replaces)
         desired = TaskState.READY if held_for else self._planning.goal
         restarts = self._restarts(ended)
@@ -225,8 +239,8 @@ class PlannedSlot:
         """Returns what a new task of the slot has to wait for, or an empty string if it can start at once."""
         # This call comes first in any case, because it also requests a plan for when a task counts as hanging.
         stopping = self._blocking_task()
-        if self._planning.waits_for:
-            return self._planning.waits_for
+        if self._waits_for:
+            return self._waits_for
         if self._unreachable:
             return f"another node to take it, as task {self._unreachable[0].id} may still run"
         if replaces:
@@ -248,7 +262,7 @@ class PlannedSlot:
             return
         for task in held:
             due_s = self._delay_ends_at_s(task)
-            if self._planning.waits_for:
+            if self._waits_for:
                 self._update_waiting_text(task)
             elif due_s > self._planning.now_s:
                 self._planning.wake_at(due_s)
@@ -276,7 +290,7 @@ class PlannedSlot:
             self.actions.append(act.ChangeTask(successor, self._planning.goal))
             return True
         for task in replaced:
-            self.stop(task, act.UPDATE, changes_of(task, self._planning.service_for(self.key)))
+            self.stop(task, act.UPDATE, changes_of(task, self.version))
         return True
 
     def _update_waiting_text(self, task: Task) -> None:
@@ -284,7 +298,7 @@ class PlannedSlot:
 
         The text changes often, so it is updated once a second at most, and less often in a large service.
         """
-        text = self._planning.waits_for
+        text = self._waits_for
         if task.waiting_for == text:
             return
         updated_s = self._planning.past_s(task.updated_at) if task.waiting_for else 0.0
@@ -300,7 +314,7 @@ class PlannedSlot:
         if task.reason != act.RESTART or task.created_at > timestamp(self._planning.now_s):
             # A task is from the future if a clock was set back, or if an earlier leader's clock differs.
             return self._planning.now_s
-        return task.created_at.timestamp() + self._planning.policy.effective_delay_s
+        return task.created_at.timestamp() + self.policy.effective_delay_s
 
     def _is_in_restart_delay(self, task: Task) -> bool:
         """Returns whether the task is not allowed to start yet (desired state READY), and its restart delay is not
@@ -391,7 +405,7 @@ class PlannedSlot:
         for task in list(self.wanted):
             if task.status.state is TaskState.RUNNING or update_despite_pause(planning.service, task):
                 continue
-            if not (may_have_run(task) and written_data(planning.service.spec, kept[0], task)):
+            if not (may_have_run(task) and written_data(self.version.spec, kept[0], task)):
                 self.stop(task, act.UPDATE_PAUSED)
 
     def _examine_wanted_tasks(self) -> tuple[list[Task], _NodeLoss | None]:
@@ -456,7 +470,7 @@ class PlannedSlot:
                 self.create(loss.reason, detail=loss.detail)
         elif ended and not refusal:
             if self._is_open:
-                delay_s = self._planning.policy.effective_delay_s
+                delay_s = self.policy.effective_delay_s
                 self.create(act.RESTART, delay_s, detail=end_of(ended[-1]), ended=ended[-1])
         elif self.tasks:
             self.settled = bool(ended) or self._is_settled(self.tasks[-1])
@@ -499,7 +513,7 @@ class PlannedSlot:
         """
         if not refusal:
             replaces = next((t.id for t in self.wanted if t.id == failed.replaces), "")
-            delay_s = self._planning.policy.effective_delay_s
+            delay_s = self.policy.effective_delay_s
             self.create(act.RESTART, delay_s, detail=end_of(failed), replaces=replaces, ended=failed)
         elif self.leaving:
             # The node has to become empty, even without a replacement.
@@ -557,13 +571,11 @@ class PlannedSlot:
         return True
 
     def _was_refused(self, task: Task) -> bool:
-        """Returns whether the task was created for the current spec and has ended, and the restart policy refused
-        a restart.
+        """Returns whether the task was created for the slot's version and has ended, and the restart policy
+        refused a restart.
         """
         return (
-            task.spec_version == self._planning.service.spec_version
-            and self._is_settled(task)
-            and self._planning.is_clean(task)
+            task.spec_version == self.version.number and self._is_settled(task) and self._planning.is_clean(task)
         )
 
     def _is_settled(self, task: Task) -> bool:
@@ -577,7 +589,7 @@ class PlannedSlot:
             return ""
         if was_start_cut_short(task):
             return ""
-        policy = self._planning.policy
+        policy = self.policy
         if policy.condition == "none":
             return "the restart condition is none"
         if (
@@ -586,9 +598,9 @@ class PlannedSlot:
             and task.status.state is TaskState.COMPLETE
         ):
             return "it completed"
-        if policy.max_attempts:
+        if max_attempts := policy.max_attempts or self._planning.default_max_attempts:
             attempts = self._restarts(task, (policy.window_ns or 0) / SECOND_NS)
-            if attempts >= policy.max_attempts:
+            if attempts >= max_attempts:
                 return f"restarted {times(attempts)} already"
         return ""
 

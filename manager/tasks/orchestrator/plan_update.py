@@ -16,7 +16,7 @@ complete.
 - The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``
   decides what follows a failure.
 - The update is complete when no slot is outdated, and the last new task has run for the ``monitor`` period.
-- An update with canaries then awaits promotion instead (``canaries.py``). A canary is watched until that happens.
+- An update with canaries then awaits promotion instead. A canary is watched until that happens.
 
 Everything about an update is in the store: its status is on the service, and each task has the version of the spec
 that it was created for. So a new leader resumes where the old leader stopped, whatever its clock says.
@@ -27,13 +27,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from pyswarm.common.causes import DecisionCause, UpdateCause, UpdateFacts
 from pyswarm.common.docker.labels import AUTO
 from pyswarm.common.docker.update_order import is_server, rollback_order, update_order, why_exclusive
-from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, timestamp
+from pyswarm.common.services.service_versions import is_canary
+from pyswarm.common.types import SECOND_NS, Service, Task, TaskState, UpdateConfig, timestamp
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.common.values.durations import go_duration
-from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
+from pyswarm.manager.consensus.state.taskhistory import KEPT, held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
-from pyswarm.manager.tasks.orchestrator.canaries import is_canary, renews_stable_task
 from pyswarm.manager.tasks.orchestrator.details import (
     changes_of,
     ended_as_meant,
@@ -116,7 +116,8 @@ def _failed(planning: PlanContext, task: Task) -> bool:
     """
     if not ended_unasked(task) or ended_as_meant(task) or was_start_cut_short(task):
         return False
-    is_restarted = planning.policy.condition != "none" and not act.is_given_up(task)
+    policy = planning.versions.for_slot(task.slot_key).template.restart_policy
+    is_restarted = policy.condition != "none" and not act.is_given_up(task)
     is_watched = _made_by_update(planning, task) or _ran_as_canary(planning, task)
     return is_watched and not (was_cut_short(task) and is_restarted)
 
@@ -280,7 +281,7 @@ def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> 
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
     kept = running[:1]
     former = (running or slot.wanted or slot.tasks)[-1]
-    detail = changes_of(former, planning.service_for(slot.key))
+    detail = changes_of(former, slot.version)
     for task in list(slot.wanted):
         if task not in kept:
             slot.stop(task, act.UPDATE, detail)
@@ -318,8 +319,8 @@ def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
     on its node while the old task runs, and neither task has anything exclusive, such as a writable mount or a
     host port. These facts are known only once the new task is prepared.
     """
-    service, successor = planning.service, slot.successor
-    order = rollback_order(service.spec) if rollback.is_going_back(service) else update_order(service.spec)
+    spec, successor = planning.versions.newest.spec, slot.successor
+    order = rollback_order(spec) if rollback.is_going_back(planning.service) else update_order(spec)
     if order != AUTO or successor is None or takes_room(successor) or not is_server(successor):
         return False
     return not any(map(why_exclusive, (successor, *slot.wanted)))
@@ -455,7 +456,7 @@ def _missed_deadline(
                 last_s = max(last_s, planning.past_s(task.created_at))
             elif _in_progress(planning, slot, config):
                 # The replacement of a lost or failed task gets the whole deadline too.
-                held_s = planning.policy.effective_delay_s if task.reason == act.RESTART else 0.0
+                held_s = slot.policy.effective_delay_s if task.reason == act.RESTART else 0.0
                 last_s = max(last_s, planning.past_s(task.created_at) + held_s)
             if task.status.state is TaskState.RUNNING:
                 last_s = max(last_s, planning.running_since_s(task) + config.delay_ns / SECOND_NS)
@@ -508,6 +509,15 @@ def _made_by_update(planning: PlanContext, task: Task) -> bool:
     return (
         task.reason not in _NOT_AN_UPDATE
         and task.cause is not DecisionCause.NODE_FITS
-        and (task.spec_version == planning.service.spec_version or renews_stable_task(planning.service, task))
+        and (task.spec_version == planning.service.spec_version or _renews_stable_task(planning.service, task))
         and planning.is_clean(task)
     )
+
+
+def _renews_stable_task(service: Service, task: Task) -> bool:
+    """Returns whether the present update has created the task in a slot of the stable version, for example for a
+    rotated secret.
+    """
+    if service.canaries is None or task.reason != act.UPDATE:
+        return False
+    return any(event.event == KEPT and event.spec_version == service.spec_version for event in task.history)

@@ -7,21 +7,27 @@ import dataclasses
 from msgspec.structs import replace
 
 from pyswarm.common.causes import UpdateFacts
+from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.services.published_ports import kept_by_automatic_rollback
+from pyswarm.common.services.published_ports import (
+    kept_by_automatic_rollback,
+    with_present_addresses,
+)
+from pyswarm.common.services.service_versions import with_canary_count
 from pyswarm.common.services.update_messages import reason_of
-from pyswarm.common.types import GivenAuth, Service, TaskState
+from pyswarm.common.types import Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import first_missing
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
+from pyswarm.manager.resources.fileversions.following import followed, with_versions
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
-from pyswarm.manager.tasks.orchestrator.canaries import before_rotation
 from pyswarm.manager.tasks.orchestrator.details import end_of
-from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, replaced_spec, rolling_back
+from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, rolling_back
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 
 
 def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None:
@@ -32,7 +38,7 @@ def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None
     """
     if service.previous_spec is not None:
         why, _ = _reason(tx.view, service, action.facts)
-        leave(tx, service, before_rotation(service, service.previous_spec).task_template, why, [action.file])
+        leave(tx, service, _before_rotation(service, service.previous_spec).task_template, why, [action.file])
 
 
 def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
@@ -46,7 +52,9 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = service.previous_spec
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
-    spec = before_rotation(service, spec)
+    previous = with_canary_count(_before_rotation(service, spec), service.spec)
+    spec = with_present_addresses(previous, service.spec)
+    keeps_addresses = spec != previous
     kept = kept_by_automatic_rollback(service.spec, spec)
     spec = replace(spec, labels=spec.labels | kept)
     gone = first_missing(tx.view, spec)
@@ -57,15 +65,11 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     described_task_id = task_id if stays else ""
     if kept:
         stays.append(f"the new restrictions in {' and '.join(kept)}")
+    if keeps_addresses:
+        stays.append("the new addresses of its ports")
     facts = dataclasses.replace(action.facts, kept="; ".join(stays), described_task_id=described_task_id)
-    back = replace(
-        replaced_spec(service, spec),
-        previous_spec=None,
-        update_status=rolling_back(tx.now, facts),
-        pull_auth=service.previous_pull_auth,
-        previous_pull_auth=GivenAuth(),
-        previous_dependencies_met=None,
-    )
+    back = after_change(tx, service, spec, Trigger.AUTOMATIC_ROLLBACK)
+    back = replace(back, update_status=rolling_back(tx.now, facts))
     try:
         ensure_ingress(tx, spec, new_id())
         back = allocate_endpoint(tx.view, back)
@@ -73,6 +77,15 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
         return back
     except PyswarmError as error:
         return replace(service, update_status=cannot_roll_back(service, str(error)))
+
+
+def _before_rotation(service: Service, stable: ServiceSpec) -> ServiceSpec:
+    """Returns the service's previous spec ``stable`` without the versions that an unfinished rotation has given
+    to the replicas beside its canaries.
+    """
+    former = {file_of(version): version for version in service.canaries.rotated_from} if service.canaries else {}
+    versions = {key: former[key[1]] for key in followed(stable.task_template) if key[1] in former}
+    return replace(stable, task_template=with_versions(stable.task_template, versions))
 
 
 def _reason(view: View, service: Service, facts: UpdateFacts) -> tuple[str, str]:

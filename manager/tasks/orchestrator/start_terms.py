@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.update_order import has_watched_ports
+from pyswarm.common.services.service_versions import ServiceVersion, is_canary
 from pyswarm.common.types import Service, Task
 from pyswarm.common.types.deployment import DeploymentState
 from pyswarm.common.types.task import MADE_BY_UPDATE
@@ -24,26 +25,28 @@ from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release
 
 
-def must_listen(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> bool:
+def must_listen(view: View, version: ServiceVersion, task: Task, earlier: Sequence[Task]) -> bool:
     """Returns whether a new task is ready only once it listens on one of its ports. ``earlier`` are the other
     tasks of its slot, the newest first.
     """
-    if not has_watched_ports(task) or not service.spec_version or task.spec_version < service.spec_version:
+    if not has_watched_ports(task) or not version.number or task.spec_version < version.number:
         return False
     for other in earlier:
         if other.must_listen or other.status.running_since is not None:
-            return _demands_listening(view, service, other)
+            return _demands_listening(view, version, other)
     # A replica that is added together with a release would otherwise get requests at once.
     return any(
-        _demands_listening(view, service, other) for other in view.tasks.by_service(service.id) if other.is_wanted
+        _demands_listening(view, version, other)
+        for other in view.tasks.by_service(task.service_id)
+        if other.is_wanted
     )
 
 
-def _demands_listening(view: View, service: Service, task: Task) -> bool:
+def _demands_listening(view: View, version: ServiceVersion, task: Task) -> bool:
     """Returns whether a task has listened with an earlier release, or has yet to meet the demand to listen."""
     if task.status.running_since is None:
         return task.must_listen
-    return task.status.has_listened and not is_clean(service, task, view.nodes.get(task.node_id))
+    return task.status.has_listened and not is_clean(version, task, view.nodes.get(task.node_id))
 
 
 def inherited_ports(view: View, service: Service, task: Task, earlier: Sequence[Task]) -> tuple[int, ...]:
@@ -85,5 +88,6 @@ def may_start_slowly(service: Service, task: Task) -> bool:
     """Returns whether a new task gets ``SLOW_START_S`` to become healthy, whatever its health check allows."""
     if PROJECT_LABEL not in service.spec.labels:
         return False
-    is_in_update = task.reason == MADE_BY_UPDATE or rollback.is_active(service)
+    is_stable = service.canaries is not None and not is_canary(service, task.slot_key)
+    is_in_update = task.reason == MADE_BY_UPDATE or (rollback.is_active(service) and not is_stable)
     return not (is_in_update and rollback.goes_back_on_failure(service))

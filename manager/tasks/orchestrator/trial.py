@@ -11,7 +11,9 @@ force.
 from collections.abc import Callable, Iterable
 from datetime import datetime
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Node, Service, Task
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, last_change
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.plan_rollback import PAUSED, UPDATING, config_of, monitor_s
 
@@ -27,19 +29,17 @@ def is_on_trial(
     may have run for long enough. A job is never on trial, nor is a service without an update status that was only
     scaled or relabelled.
     """
-    before, present = service.previous_spec, service.spec
-    if before is None or present.mode.is_job:
+    if service.previous_spec is None or service.spec.mode.is_job:
         return False
     if service.canaries is not None:
         return True
     if service.update_status is not None:
         return service.update_status.state in (UPDATING, PAUSED)
-    is_same = (before.task_template, before.endpoint_spec) == (present.task_template, present.endpoint_spec)
-    if is_same and not service.has_new_build:
-        return False  # it was only scaled or relabelled
-    watched_s = monitor_s(config_of(service))
+    if last_change(service) <= ChangeKind.SETTINGS:
+        return False
+    watched_s, newest = monitor_s(config_of(service)), versions_of(service).newest
     return not any(
-        _ran_for(task, watched_s, now) and is_clean(service, task, node_of(task.node_id)) for task in tasks
+        _ran_for(task, watched_s, now) and is_clean(newest, task, node_of(task.node_id)) for task in tasks
     )
 
 

@@ -11,12 +11,14 @@ from datetime import datetime
 from typing import Final
 
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.types import Service, ServiceSpec, Task, TaskState, timestamp
-from pyswarm.manager.resources.fileversions.following import newer_versions, only_brings_versions
+from pyswarm.common.services.service_versions import versions_of
+from pyswarm.common.types import Service, Task, TaskState, timestamp
+from pyswarm.manager.resources.fileversions.following import newer_versions
 from pyswarm.manager.tasks.orchestrator import actions as act
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, last_change
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
-from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING, only_scales_or_relabels
+from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING
 
 WATCH_S: Final = 60.0
 
@@ -28,7 +30,7 @@ def tries_versions(service: Service) -> bool:
     status = service.update_status
     if service.spec.mode.is_job or (status is not None and status.state not in (UPDATING, COMPLETED)):
         return False
-    return bool(newer_versions(service)) and only_brings_versions(service)
+    return bool(newer_versions(service)) and last_change(service) is ChangeKind.ROTATION
 
 
 def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
@@ -44,18 +46,6 @@ def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
         and task.status.running_since is not None
         and 0 <= (now - task.status.running_since).total_seconds() < WATCH_S
         for task in tasks
-    )
-
-
-def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], now: datetime) -> bool:
-    """Returns whether a crash can still roll back the service's update to new secret or config versions after the
-    service is changed to ``spec``.
-
-    That is so if a task of that update is still in its first minute, and ``spec`` at most scales or relabels the
-    service. Such a change must not replace the previous spec, which has the versions for a rollback.
-    """
-    return (spec == service.spec or only_scales_or_relabels(spec, service.spec)) and is_watched(
-        service, tasks, now
     )
 
 
@@ -95,4 +85,6 @@ def _is_of_update(service: Service, task: Task) -> bool:
     """
     status = service.update_status
     in_time = status is not None and (status.completed_at is None or task.created_at <= status.completed_at)
-    return (in_time or task.reason == act.UPDATE) and without_volumes(task.spec) == service.spec.task_template
+    return (in_time or task.reason == act.UPDATE) and without_volumes(task.spec) == versions_of(
+        service
+    ).newest.template

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from pyswarm.common.causes import DecisionCause
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.services.canaries import promote_command
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.consensus.state.taskhistory import held_for
@@ -38,7 +39,7 @@ def why_slot(
     status, node = newest.status, node_of(newest.node_id)
     if service.spec.mode.is_job and any(task.status.state is TaskState.COMPLETE for task in tasks):
         return None
-    delay_s = service.spec.task_template.restart_policy.effective_delay_s
+    delay_s = versions_of(service).for_slot(newest.slot_key).template.restart_policy.effective_delay_s
     due = newest.created_at + timedelta(seconds=delay_s)
     is_delayed = newest.desired_state is TaskState.READY and newest.reason == act.RESTART and due > now
     if status.state.ended:

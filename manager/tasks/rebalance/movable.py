@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.update_order import START_FIRST, STOP_FIRST, is_server, update_order, why_exclusive
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
@@ -31,7 +32,7 @@ def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partn
     if len(wanted) != 1 or not wanted[0].is_serving:
         return "it does not run, or is being replaced"
     task = wanted[0]
-    if is_unfinished(service) or not is_clean(service, task, node):
+    if is_unfinished(service) or not is_clean(versions_of(service).newest, task, node):
         return "the update of its service is not finished"
     if node is None or (node.status.state, node.spec.availability) != (NodeState.READY, NodeAvailability.ACTIVE):
         return "its node is not active"

@@ -12,12 +12,19 @@ from pyswarm.common.types import Domain, DomainOptions, NetworkTransport
 from pyswarm.common.types.failures import MAX_FAILURES
 from pyswarm.overlay.dns import answers
 from pyswarm.overlay.dns.index import NameIndex
-from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState, PublishedPort, RestrictedPort, ServiceNetwork
+from pyswarm.overlay.etcd.model import (
+    NOBODY,
+    NetworkEntry,
+    OverlayState,
+    PublishedPort,
+    RestrictedPort,
+    ServiceNetwork,
+)
 from pyswarm.overlay.mesh import plan as mesh_plan
 from pyswarm.overlay.mesh.allow import restricted_ports
 from pyswarm.overlay.proxy.shares import RouteSplitter
 from pyswarm.overlay.state.containment import PlanContainment
-from pyswarm.overlay.state.kept_domains import CLOSED, NOBODY
+from pyswarm.overlay.state.kept_domains import CLOSED
 from pyswarm.overlay.state.shares import StateSplitter
 from pyswarm.overlay.types.proxy import ProxyRoute, ProxyServer
 

@@ -1,4 +1,4 @@
-"""Chooses the slots that are an update's canaries (``../canaries.py``). Pure.
+"""Chooses the slots that are an update's canaries (``../transitions.py``). Pure.
 
 - Slots that have left the stable version already come first, then slots that serve, then the lowest numbers.
   A slot without a node is chosen only if there is no other.
@@ -7,16 +7,17 @@
   It does not if the service keeps data, which the new version may have changed.
 - Once the update awaits promotion, it gets further canaries only if none is left. So a scale-up adds replicas of
   the stable version.
+- After a scale-down, the last stable replica does not become a canary, even if the update then has none.
 """
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 
+from pyswarm.common.services.service_versions import is_canary, versions_of
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState
 from pyswarm.manager.resources.volume_records.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
-from pyswarm.manager.tasks.orchestrator.canaries import is_canary, stable_service
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted, started
@@ -48,6 +49,8 @@ def plan_canary_slots(
     added = placeable if kept or placeable else others
     if kept and service.awaits_promotion:
         added = []
+    if service.canaries.keeps_stable:
+        added = added[: max(min(len(slots), service.spec.replicas) - len(kept) - 1, 0)]
     chosen = tuple([*kept, *added][: service.spec.canary_count])
     if chosen == service.canaries.slots:
         return ()
@@ -80,7 +83,7 @@ def _present_slots(service: Service, tasks: Sequence[Task], nodes: Mapping[str, 
 
 def _candidates(service: Service, slots: Mapping[str, Sequence[Task]], nodes: Mapping[str, Node]) -> list[str]:
     """Returns the keys of the slots that could become canaries, the best first."""
-    stable, fitness = stable_service(service), Fitness(service, nodes)
+    stable, fitness = versions_of(service).stable, Fitness(service, nodes)
 
     def rank(key: str) -> tuple[bool, bool, int, str]:
         is_stable = all(is_clean(stable, task, nodes.get(task.node_id)) for task in slots[key])

@@ -17,6 +17,7 @@ from datetime import datetime, timedelta
 
 from pyswarm.common.causes import Caused, UpdateCause
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import SECOND_NS, Dependency, NodeAvailability, Service, Task
 from pyswarm.common.types.deployment import DeploymentState
 from pyswarm.manager.access.users.confined_stacks import find_dependency
@@ -82,7 +83,7 @@ def _changing_dependencies(view: View, service: Service, now: datetime) -> Itera
     if not service.spec.pyswarm.depends_on or service.schedule is not None or rollback.is_halted(service):
         return
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
-    owner = service.spec.task_template.pyswarm.network_service
+    owner = versions_of(service).newest.template.pyswarm.network_service
     for dependency in service.spec.pyswarm.depends_on:
         needed = find_dependency(view, service.spec, dependency.service)
         if needed is None or dependency.service == owner or not _is_changing(view, needed):
@@ -108,27 +109,25 @@ def _has_outdated_run(view: View, service: Service) -> bool:
     """Returns whether a replica has ended with an earlier spec, and was not restarted."""
     tasks = sorted(view.tasks.by_service(service.id), key=lambda task: task.created_at)
     newest = {task.slot: task for task in tasks if task.slot}.values()
-    return any(is_given_up(task) and not is_clean(service, task, view.nodes.get(task.node_id)) for task in newest)
+    version = versions_of(service).newest
+    return any(is_given_up(task) and not is_clean(version, task, view.nodes.get(task.node_id)) for task in newest)
 
 
 def _has_outdated_task(view: View, service: Service) -> bool:
     """Returns whether the service has a task that is to run, and that its update has yet to replace."""
+    newest = versions_of(service).newest
     for task in view.tasks.by_service(service.id):
         node = view.nodes.get(task.node_id)
         is_paused = node is not None and node.spec.availability is NodeAvailability.PAUSE
         # The update of a global service leaves out paused nodes.
-        if (
-            task.is_wanted
-            and not (is_paused and service.spec.mode.is_global)
-            and not is_clean(service, task, node)
-        ):
+        if task.is_wanted and not (is_paused and service.spec.mode.is_global) and not is_clean(newest, task, node):
             return True
     return False
 
 
 def _new_tasks(view: View, service: Service) -> list[Task]:
-    tasks = view.tasks.by_service(service.id)
-    return [task for task in tasks if is_clean(service, task, view.nodes.get(task.node_id))]
+    tasks, newest = view.tasks.by_service(service.id), versions_of(service).newest
+    return [task for task in tasks if is_clean(newest, task, view.nodes.get(task.node_id))]
 
 
 def _rollback_wait_end(view: View, service: Service) -> datetime | None:

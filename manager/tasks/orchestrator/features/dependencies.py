@@ -19,6 +19,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.start_times import MAX_EXTRA_WAIT, extra_wait_s
 from pyswarm.common.types import SECOND_NS, Dependency, HealthConfig, Service, Task, TaskState
 from pyswarm.common.types.service import ScheduleStatus
@@ -49,7 +50,7 @@ def waits_for(service: Service, find: Find, now: datetime) -> str:
     if not is_gated(service):
         dependencies = tuple(d for d in _awaited_jobs(service) if find(d.service) is not None)
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
-    owner = service.spec.task_template.pyswarm.network_service
+    owner = versions_of(service).newest.template.pyswarm.network_service
     missing = []
     for dependency in dependencies:
         if dependency.service == owner and dependency.condition != "healthy":
@@ -123,7 +124,7 @@ def extra_wait_end(dependency: Dependency, service: Service, tasks: Sequence[Tas
         for crashes in _latest_crashes(tasks).values():
             begun += crashes
         # The engine's defaults stand in for the image's settings, which the managers do not know.
-        check = service.spec.task_template.container_spec.healthcheck or HealthConfig()
+        check = versions_of(service).newest.template.container_spec.healthcheck or HealthConfig()
         wait_s = extra_wait_s(check.start_period_ns / SECOND_NS, check.interval_ns / SECOND_NS, check.retries)
         longest = timedelta(seconds=wait_s)
     elif dependency.condition == "healthy":

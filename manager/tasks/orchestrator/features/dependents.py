@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 
 from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Service
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions
 from pyswarm.manager.tasks.orchestrator.features.dependencies import watches_dependencies
@@ -46,7 +47,7 @@ class Dependents:
         These services have dependencies, and their last update brought a newer version of a secret or config that
         ``service`` uses too, without naming a fixed version.
         """
-        files = followed(service.spec.task_template)
+        files = followed(versions_of(service).newest.template)
         return [service_id for service_id, own in self._ordered.items() if not own.isdisjoint(files)]
 
     def of(self, name: str) -> Collection[str]:

@@ -19,6 +19,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Dependency, Service, Task, TaskState, Volume
 from pyswarm.common.types.operation import RECOVERY_KINDS, OperationState
 from pyswarm.common.types.service import ServiceRecovery
@@ -102,7 +103,7 @@ def gate_dependent(tx: Transaction, service_id: str, recovered_ids: Collection[s
 def _tasks_to_renew(view: View, service: Service) -> list[Task]:
     """Returns the newest task of each replica that rule 4 brings back, if a dependency is recovered."""
     # A sidecar gets new tasks together with its owner.
-    is_sidecar = bool(service.spec.task_template.pyswarm.network_service)
+    is_sidecar = bool(versions_of(service).newest.template.pyswarm.network_service)
     if service.stopped is not None or service.spec.mode.is_job or is_sidecar:
         return []
     tasks = view.tasks.by_service(service.id)
@@ -146,7 +147,7 @@ def waits_for_recovery(view: View, service: Service, now: datetime) -> str:
     gated, or an empty string if its tasks may start.
     """
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
-    owner = service.spec.task_template.pyswarm.network_service
+    owner = versions_of(service).newest.template.pyswarm.network_service
     dependencies = list(_all_dependencies(view, service))
     recovering_ids = _ids_awaiting_data(view, service, {needed.id for _, needed in dependencies}, now)
     missing = {}

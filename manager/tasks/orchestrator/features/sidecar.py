@@ -7,6 +7,7 @@ sidecar's task has not failed.
 
 from collections.abc import Iterator, Sequence
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.sidecars import has_network, owner_name
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -17,7 +18,7 @@ from pyswarm.manager.tasks.orchestrator.plan_slots import grouped
 def owner_names(service: Service, tasks: Sequence[Task]) -> set[str]:
     """Returns the names of the services whose network namespace the service or its wanted tasks use."""
     used = (task.spec.pyswarm.network_service for task in tasks if task.is_wanted)
-    return {owner_name(service.spec), *used} - {""}
+    return {*(owner_name(version.spec) for version in versions_of(service).running), *used} - {""}
 
 
 def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> tuple[Step, ...]:
@@ -76,7 +77,7 @@ def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task
     if service.spec.mode.is_job or service.spec.mode.is_global:
         return
     slots = grouped(task for task in tasks if task.desired_state is not TaskState.REMOVE)
-    name = service.spec.task_template.pyswarm.network_service
+    name = versions_of(service).stable.template.pyswarm.network_service
     theirs = {task.slot for task in owners if task.is_wanted and task.slot and task.service_name == name}
     known = {task.slot for task in owners if task.desired_state is not TaskState.REMOVE}
     stray = [n for n in sorted(slots.keys() - known) if any(task.is_wanted for task in slots[n])]
@@ -97,5 +98,5 @@ def _successor(service: Service, slot: int, last: Task, detail: str) -> act.Crea
         act.NETWORK_ENDED,
         detail=detail,
         held_for=f"task {last.id}, which stops",
-        restarts=last.restarts if last.spec_version == service.spec_version else 0,
+        restarts=last.restarts if last.spec_version == versions_of(service).for_slot(slot).number else 0,
     )

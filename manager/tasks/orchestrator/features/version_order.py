@@ -14,6 +14,7 @@ from typing import NamedTuple
 from pyswarm.common.causes import Caused, UpdateCause
 from pyswarm.common.docker.secret_versions import number_of
 from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Service
 from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
@@ -42,7 +43,7 @@ class _SharedVersion(NamedTuple):
         """Whether the dependency's spec has an older version of the secret or config than the dependent service
         gets.
         """
-        return number_of(followed(self.dependency.spec.task_template)[self.file]) < number_of(self.version)
+        return number_of(_followed(self.dependency)[self.file]) < number_of(self.version)
 
 
 def waits_for_versions(view: View, service: Service) -> str | Caused[UpdateCause]:
@@ -90,8 +91,12 @@ def _shared(view: View, service: Service) -> Iterator[_SharedVersion]:
     for dependency in _dependencies(view, service):
         # A job gets a version only when it runs again.
         if not dependency.spec.mode.is_job:
-            for file in versions.keys() & followed(dependency.spec.task_template).keys():
+            for file in versions.keys() & _followed(dependency).keys():
                 yield _SharedVersion(dependency, file, versions[file])
+
+
+def _followed(service: Service) -> dict[FileKey, str]:
+    return followed(versions_of(service).newest.template)
 
 
 def _dependencies(view: View, service: Service) -> list[Service]:
@@ -111,9 +116,10 @@ def _is_pending(view: View, shared: _SharedVersion) -> bool:
     it shares with a dependent service, or is still being updated to it.
     """
     dependency, file = shared.dependency, shared.file
-    own = followed(dependency.spec.task_template)[file]
+    own = _followed(dependency)[file]
     if shared.is_behind:
-        return followed(with_newest(view, dependency.spec, follower=dependency.id).task_template)[file] != own
+        due = with_newest(view, versions_of(dependency).newest.spec, follower=dependency.id)
+        return followed(due.task_template)[file] != own
     if file not in newer_versions(dependency):
         return False
     if dependency.update_status is not None:

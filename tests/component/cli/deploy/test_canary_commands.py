@@ -103,3 +103,26 @@ async def test_a_stack_file_asks_for_canaries_by_the_label(swarm: ComposeSwarm) 
         said = await swarm.pyswarm("stack", "deploy", *options, "shop")
     assert "pyswarm service promote shop_api\n" in said
     assert images(swarm)[:2] == ["api:1", "api:2"]
+
+
+async def test_a_port_that_canaries_would_reserve_is_refused_before_any_change(swarm: ComposeSwarm) -> None:
+    deploy = {"replicas": 2, "update_config": {"monitor": "10ms"}, "labels": {"pyswarm.update.canary": "1"}}
+    command = ("stack", "deploy", "--detach=false", "--resolve-image=never", "--compose-file=compose.yaml", "shop")
+    swarm.write({"api": {"image": "api:1", "deploy": deploy, "ports": ["8080:80"]}})
+    await swarm.pyswarm(*command)
+    swarm.write({"api": {"image": "api:2", "deploy": deploy}, "front": {"image": "front", "ports": ["8080:80"]}})
+    assert "reserved for a rollback of service 'shop_api'" in await swarm.pyswarm(*command, code=1)
+    assert swarm.store.view.services.find("shop_api").spec.image == "api:1"
+
+
+async def test_a_projects_rollback_keeps_a_loopback_address_and_the_canaries(swarm: ComposeSwarm) -> None:
+    api = {"pull_policy": "never", "deploy": {"update_config": {"monitor": "10ms"}}}
+    swarm.write({"api": {**api, "image": "api:1", "ports": ["8080:80"]}})
+    await swarm.compose("up", "--remove-orphans")
+    labels = {"pyswarm.update.canary": 1}
+    swarm.write({"api": {**api, "image": "api:2", "ports": ["127.0.0.1:8080:80"], "labels": labels}})
+    await swarm.compose("up")
+    await swarm.compose("rollback")
+    service = swarm.service("api")
+    assert (service.spec.image, service.spec.canary_count) == ("api:1", 1)
+    assert [port.host_ip for port in service.endpoint.ports] == ["127.0.0.1"]

@@ -192,10 +192,19 @@ def test_the_encoding_of_granted_secrets_and_configs_has_not_changed() -> None:
     assert entry.decode_object("cluster", msgspec.Raw(bytes.fromhex(golden))) == cluster
 
 
-def test_the_encoding_of_canaries_has_not_changed() -> None:
-    canaries = Canaries(slots=("2",), stable_spec_version=7, stable_mesh_id="n", stable_domain_port=80)
+@pytest.mark.parametrize(
+    ("canaries", "file"),
+    [
+        (
+            Canaries(slots=("2",), stable_spec_version=7, stable_mesh_id="n", stable_domain_port=80),
+            "canaries_v10.hex",
+        ),
+        (Canaries(keeps_stable=True), "canaries_v11.hex"),
+    ],
+)
+def test_the_encoding_of_canaries_has_not_changed(canaries: Canaries, file: str) -> None:
     stored = Service(id="s", canaries=canaries)
-    golden = (GOLDEN / "canaries_v10.hex").read_text().strip()
+    golden = (GOLDEN / file).read_text().strip()
     assert is_encoded_as(entry.encode_object(stored), golden)
     assert entry.decode_object("service", msgspec.Raw(bytes.fromhex(golden))) == stored
 

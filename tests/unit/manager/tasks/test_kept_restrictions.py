@@ -1,4 +1,4 @@
-"""An automatic rollback admits only the clients that both the failed update and the previous spec allow."""
+"""A rollback admits no client that the update has excluded."""
 
 from datetime import UTC, datetime
 
@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
-from pyswarm.common.types import Service, ServiceSpec
+from pyswarm.common.types import EndpointSpec, PortConfig, Service, ServiceSpec
 from pyswarm.manager.control.validate.labels import check_labels
+from pyswarm.manager.tasks.deployments.kept import with_protection
 from pyswarm.manager.tasks.orchestrator import plan_rollback
 from pyswarm.manager.tasks.orchestrator.actions import SetUpdateStatus
 
@@ -75,3 +76,24 @@ def test_a_completed_rollback_names_its_cause_unless_a_task_records_it(facts: Up
     status = plan_rollback.rolling_back(now, facts)
     service = Service(id="s1", spec=ServiceSpec(), update_status=status)
     assert plan_rollback.completed(service, now).message == f"rollback completed{kept}"
+
+
+@pytest.mark.parametrize(
+    ("previous", "present", "expected"),
+    [
+        ([""], ["127.0.0.1"], ["127.0.0.1"]),
+        ([""], ["127.0.0.1", "::1"], ["127.0.0.1", "::1"]),
+        (["0.0.0.0", "::"], ["10.0.0.1"], ["10.0.0.1"]),
+        (["127.0.0.1"], ["10.0.0.1"], ["127.0.0.1"]),
+        (["10.0.0.1"], ["0.0.0.0"], ["10.0.0.1"]),
+        ([""], [], [""]),
+    ],
+)
+def test_the_addresses_of_a_port_after_a_projects_rollback(
+    previous: list[str], present: list[str], expected: list[str]
+) -> None:
+    def spec(addresses: list[str]) -> ServiceSpec:
+        port = PortConfig(target_port=80, published_port=8080, publish_mode="host")
+        return ServiceSpec(endpoint_spec=EndpointSpec(ports=tuple(replace(port, host_ip=ip) for ip in addresses)))
+
+    assert with_protection(spec(previous), spec(present)) == spec(expected)

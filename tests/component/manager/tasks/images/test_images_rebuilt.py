@@ -16,6 +16,7 @@ from pyswarm.common.errors import NotFound
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Placement, Service
 from pyswarm.manager.tasks.images import LayerCacheLimits, copies
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, last_change
 
 FORGETFUL = LayerCacheLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
 
@@ -42,10 +43,10 @@ async def test_a_new_build_is_taken_only_when_the_image_is_named_again(tmp_path:
         service = await hosts.cluster.client().update_service(
             service.id, present.version.index, replace(service.spec, task_template=template), warn=warnings.append
         )
-        assert not service.has_new_build
+        assert last_change(service) is ChangeKind.RELEASE
         assert warnings[0].startswith("the service keeps the build of app:1 that it has")
         rebuilt, warnings = await deploy(hosts, service)
-        assert (rebuilt.spec.pyswarm.image_key, rebuilt.has_new_build, warnings) == (new, True, [])
+        assert (rebuilt.spec.pyswarm.image_key, last_change(rebuilt), warnings) == (new, ChangeKind.REBUILD, [])
         back = await hosts.cluster.client().update_service(service.id, rebuilt.version.index, rollback=True)
         assert back.spec == service.spec
 

@@ -13,6 +13,7 @@ from support.swarm import service_spec
 from pyswarm.common.causes import Stage
 from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import (
     Dependency,
     Node,
@@ -246,8 +247,8 @@ async def test_removing_the_constraint_of_an_earlier_release_replaces_no_task(ho
 def test_a_job_that_completed_under_the_constraint_stays_complete_when_its_node_is_removed() -> None:
     job = Service(id="init", spec=member("init", "data", mode=JOB))
     task = Task(id="t", node_id="gone", spec=member("init", "data", placement=on("==h1")).task_template)
-    assert is_clean(job, replace(task, status=TaskStatus(state=TaskState.COMPLETE)), None)
-    assert not is_clean(job, replace(task, node_id=""), None)
+    assert is_clean(versions_of(job).newest, replace(task, status=TaskStatus(state=TaskState.COMPLETE)), None)
+    assert not is_clean(versions_of(job).newest, replace(task, node_id=""), None)
 
 
 def test_the_encoding_of_the_awaited_services_has_not_changed() -> None:

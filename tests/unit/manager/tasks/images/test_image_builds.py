@@ -3,7 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import (
+    EPOCH,
     ImageCopy,
     Service,
     ServiceSpec,
@@ -14,10 +16,12 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.service import ServiceExtras
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.tasks.images.choice import in_order, is_newer_than_tasks, is_outdated
 from pyswarm.manager.tasks.orchestrator.details import changes_of
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
-from pyswarm.manager.tasks.orchestrator.plan_rollback import updated
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 
 MANAGERS = {"m1", "m2", "m3"}
@@ -74,8 +78,8 @@ def spec_with(key: str, *, rebuilt: bool = False) -> ServiceSpec:
 )
 def test_a_task_is_replaced_if_it_has_another_build(spec: ServiceSpec, task_key: str, stays: bool) -> None:
     service, task = Service(id="s", spec=spec), Task(id="t", image_key=task_key)
-    assert is_clean(service, task, None) == stays
-    assert changes_of(task, service).startswith("another build of image") != stays
+    assert is_clean(versions_of(service).newest, task, None) == stays
+    assert changes_of(task, versions_of(service).newest).startswith("another build of image") != stays
 
 
 def test_a_new_build_is_on_trial_until_a_task_has_run_it() -> None:
@@ -89,6 +93,7 @@ def test_a_rollback_skips_only_a_build_that_has_failed(state: str, goes_back_to:
     service = Service(
         id="s", spec=spec_with("b", rebuilt=True), previous_spec=spec_with("a"), update_status=status
     )
-    previous = updated(service, spec_with("c", rebuilt=True), on_trial=True).previous_spec
+    tx = Transaction(LiveView(), EPOCH, lambda _format: True)
+    previous = after_change(tx, service, spec_with("c", rebuilt=True), Trigger.UPDATE).previous_spec
     assert previous is not None
     assert previous.pyswarm.image_key == goes_back_to

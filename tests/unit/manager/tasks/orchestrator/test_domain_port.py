@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 from support.plans import NOW_S, mode_of, node_of, service_of
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import (
     Domain,
     DomainTarget,
@@ -71,8 +72,8 @@ def test_a_task_of_the_old_image_serves_a_new_domain_until_it_is_replaced() -> N
 @pytest.mark.parametrize(("before", "after"), [(None, 80), (80, None)])
 def test_a_task_is_replaced_to_join_or_leave_the_ingress_network(before: int | None, after: int | None) -> None:
     task, service = task_of(shop(before, network="")), shop(after, network="")
-    assert not is_clean(service, task, None)
-    assert changes_of(task, service) == "domains"
+    assert not is_clean(versions_of(service).newest, task, None)
+    assert changes_of(task, versions_of(service).newest) == "domains"
 
 
 def test_a_task_keeps_its_ports_and_protocol_only_if_an_update_replaces_it() -> None:

@@ -25,6 +25,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.monitoring.events.changes import event_for_change
 from pyswarm.manager.resources.fileversions import following
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, last_change
 
 
 def template(*secrets: tuple[str, str], config: str = "c") -> TaskSpec:
@@ -87,14 +88,14 @@ def test_only_what_follows_gets_other_versions() -> None:
 
 def test_an_update_that_brings_only_versions_is_recognised() -> None:
     before, after = template(("tok", "s")), template(("tok", "s.2"))
-    assert following.only_brings_versions(service(after, before))
+    assert last_change(service(after, before)) is ChangeKind.ROTATION
     for other in (
         service(after),
         service(after, after),
         service(replace(after, force_update=1), before),
         service(template(("tok", "s.2"), ("key", "k")), before),
     ):
-        assert not following.only_brings_versions(other)
+        assert last_change(other) is not ChangeKind.ROTATION
 
 
 async def stored(*objects: Secret | Config | Service) -> Store:

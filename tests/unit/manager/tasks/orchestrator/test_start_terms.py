@@ -9,6 +9,7 @@ from support.encodings import is_encoded_as
 from support.status_world import running, service, task, view_of
 
 from pyswarm.common.docker.labels import EXPOSE_LABEL, HAS_SIDECARS_LABEL, PROJECT_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Task, TaskState, TaskStatus, UpdateConfig
 from pyswarm.common.types.task import ContainerTraits, PastFailure
 from pyswarm.manager.consensus.state import entry
@@ -35,22 +36,26 @@ ATTEMPT = task(WEB, TaskStatus(state=TaskState.FAILED), age_s=9, must_listen=Tru
     ],
 )
 def test_the_earlier_tasks_are_the_evidence(earlier: list[Task], expected: bool) -> None:
-    assert must_listen(view_of(WEB, *earlier), WEB, NEW, earlier) is expected
+    assert must_listen(view_of(WEB, *earlier), versions_of(WEB).newest, NEW, earlier) is expected
 
 
 def test_a_task_that_keeps_the_old_settings_has_nothing_to_prove() -> None:
-    assert not must_listen(view_of(WEB, LISTENER), WEB, replace(NEW, spec_version=0), [LISTENER])
+    assert not must_listen(
+        view_of(WEB, LISTENER), versions_of(WEB).newest, replace(NEW, spec_version=0), [LISTENER]
+    )
 
 
 def test_a_replica_that_comes_with_the_release_has_to_listen_too() -> None:
-    assert must_listen(view_of(WEB, LISTENER), WEB, replace(NEW, slot=2), [])
+    assert must_listen(view_of(WEB, LISTENER), versions_of(WEB).newest, replace(NEW, slot=2), [])
 
 
 @pytest.mark.parametrize(
     "labels", [{PROJECT_LABEL: "shop"}, {EXPOSE_LABEL: "80"}, {**LABELS, HAS_SIDECARS_LABEL: ""}]
 )
 def test_nothing_is_demanded_without_ports_outside_projects_or_with_sidecars(labels: dict[str, str]) -> None:
-    assert not must_listen(view_of(WEB, LISTENER), WEB, replace(NEW, service_labels=labels), [LISTENER])
+    assert not must_listen(
+        view_of(WEB, LISTENER), versions_of(WEB).newest, replace(NEW, service_labels=labels), [LISTENER]
+    )
 
 
 def test_only_a_compose_task_whose_failure_rolls_nothing_back_may_start_slowly() -> None:

@@ -5,6 +5,7 @@ import pytest
 from support.causes import stopped_for
 from support.plans import node_of, nodes_of, ran, summary
 
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.update_messages import message_of
 from pyswarm.common.types import (
     SECOND_NS,
@@ -317,7 +318,7 @@ def test_a_new_task_says_what_changed() -> None:
     assert made[0].detail == "image a -> b"
     more = replace(NEW, force_update=1, container_spec=replace(NEW.container_spec, env=("A=1",)))
     changed = replace(service, spec=replace(service.spec, task_template=more))
-    assert changes_of(old(1), changed) == "image a -> b, Env, ForceUpdate"
+    assert changes_of(old(1), versions_of(changed).newest) == "image a -> b, Env, ForceUpdate"
 
 
 class TestLosses:
