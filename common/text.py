@@ -69,3 +69,8 @@ def is_hostname(text: str) -> bool:
     begin with neither ``-`` nor ``.``, and do not end with ``-``.
     """
     return len(text) <= MAX_HOSTNAME_CHARS and _HOSTNAME.fullmatch(text) is not None
+
+
+def version_numbers(version: str) -> tuple[int, ...]:
+    """Returns the first three numbers of a version, as a tuple for comparisons."""
+    return tuple(int(number) for number in re.findall(r"\d+", version)[:3])

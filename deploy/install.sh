@@ -19,8 +19,10 @@ readonly DAEMON_CONF=/etc/pyswarm/pyswarmd.toml
 readonly CERTS=/var/lib/pyswarm/certs
 readonly PID_FILE=/run/pyswarm/pyswarmd.pid
 readonly APT_LOCK_TIMEOUT_S=600 # a new host often installs its updates meanwhile
-# The oldest release with which this one shares a swarm, as in common/compatibility/previous_release.py.
-readonly PREVIOUS_RELEASE=0.10 PREVIOUS_COMMIT=a8691a2c PREVIOUS_FORMAT=10
+# A copy of RELEASES in common/compatibility/previous_release.py, as this script also runs alone. A test compares them.
+readonly RELEASES=(0.9:5542d402 0.10:a8691a2c)
+readonly PREVIOUS_RELEASE=${RELEASES[-1]%:*}
+readonly PREVIOUS_FORMAT=${PREVIOUS_RELEASE#0.}
 # Shell, the folder where it looks for completions, and the file's name there.
 readonly COMPLETIONS=(
   'bash /usr/local/share/bash-completion/completions pyswarm'
@@ -226,8 +228,8 @@ older_nodes() {
     done
 } 2>/dev/null
 
-# Prints a line for each manager that is older than the previous release, as daemon/membership/older_managers.py finds
-# them. Fails if no manager answers. The installed release lends its libraries and this node's certificate.
+# Prints a line for each manager that is older than the previous release, which has added the method ListTimeline.
+# Fails if no manager answers. The installed release lends its libraries and this node's certificate.
 older_managers() {
   "$CURRENT/bin/python" -I - "$CERTS" "$(swarm_info '{{json .Swarm.RemoteManagers}}')" "$PREVIOUS_RELEASE" <<'PYTHON'
 import asyncio, json, sys, grpc
@@ -235,7 +237,7 @@ from pyswarm.common.security.tls import TLSIdentity
 
 async def answers(addr):
     async with TLSIdentity.load(sys.argv[1]).channel(addr) as channel:
-        code = await channel.unary_unary("/pyswarm.v1.Control/GetRevocation")(b"", timeout=5).code()
+        code = await channel.unary_unary("/pyswarm.v1.Control/ListTimeline")(b"", timeout=5).code()
     if code is grpc.StatusCode.UNIMPLEMENTED:
         print(f"the manager at {addr} runs a pyswarm older than {sys.argv[3]}")
     return code not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
@@ -244,25 +246,33 @@ sys.exit(not any([asyncio.run(answers(manager["Addr"])) for manager in json.load
 PYTHON
 } 2>/dev/null
 
+# Whether the release $1 is older than the release $2.
+is_older() { ! printf '%s\n' "$2" "$1" | sort -C -V; }
+
 check_releases() {
-  local release older=''
+  local release older='' oldest step way='' commands='' verb=Run
   release=$(installed_release)
-  if [[ -n $release ]] && ! printf '%s\n' "$PREVIOUS_RELEASE" "$release" | sort -C -V; then
-    older="$(uname -n) runs pyswarm $release"
+  if [[ -n $release ]] && is_older "$release" "$PREVIOUS_RELEASE"; then
+    # Other nodes may be older still, and then the way begins earlier.
+    older=$({ older_nodes || true; echo "$(uname -n) runs pyswarm $release"; } | sort -u)
   elif [[ -n $release && $(swarm_info '{{.Swarm.LocalNodeState}}') != inactive ]]; then
     older=$(older_nodes) || older=$(older_managers) || [[ $release != "$PREVIOUS_RELEASE" ]] ||
       say "cannot check the releases of this host's swarm, as no manager answers: each host has to run $PREVIOUS_RELEASE or later"
   fi
-  [[ -z $older ]] || fail "nothing was changed, because ${older//$'\n'/, }: upgrade the swarm to $PREVIOUS_RELEASE first.
-Run this in a clone of pyswarm on each host that is older than $PREVIOUS_RELEASE, one host at a time:
-  git checkout $PREVIOUS_COMMIT && deploy/install.sh --upgrade && git checkout -
-Remove such a node with 'pyswarm node rm' if its host is gone for good. Then run this script again."
-}
-
-# The previous release accepts both names. The new daemon would not start with the old name.
-check_settings() {
-  ! grep -qsE "^[[:space:]]*[\"']?engine-patience\b" "$DAEMON_CONF" ||
-    fail "nothing was changed, because $DAEMON_CONF has engine-patience, which is now called engine-timeout: rename it there"
+  [[ -n $older ]] || return 0
+  # A manager that names no release still needs the previous release.
+  oldest=$(sed -n 's/.* runs pyswarm //p' <<<"$older" | sort -V | sed -n 1p)
+  for step in "${RELEASES[@]}"; do
+    release=${step%:*}
+    [[ $release == "$PREVIOUS_RELEASE" ]] || { [[ -n $oldest ]] && is_older "$oldest" "$release"; } || continue
+    way+="${way:+ and then to }$release"
+    commands+="$verb this in a clone of pyswarm on each host that is older than $release, one host at a time:
+  git checkout ${step#*:} && deploy/install.sh --upgrade && git checkout -
+"
+    verb='Then run'
+  done
+  fail "nothing was changed, because ${older//$'\n'/, }: upgrade the swarm to $way first.
+${commands}Remove such a node with 'pyswarm node rm' if its host is gone for good. Then run this script again."
 }
 
 # --- the source of pyswarm ---
@@ -428,7 +438,6 @@ install_pyswarm() {
   local before='' made='' old back=1 stays=0
   check_source "$1"
   check_releases
-  check_settings
   check_commands_are_ours
   check_folder_of_commands
   ! has python3 || check_python

@@ -7,6 +7,7 @@ everybody. This is the client's only check of the daemon's release.
 import re
 
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.text import version_numbers
 from pyswarm.common.version import VERSION
 
 #: The paths that a daemon of any release is asked for. ``swarm upgrade`` needs them to name the hosts that are too
@@ -14,11 +15,6 @@ from pyswarm.common.version import VERSION
 _PATHS_OF_ALL_RELEASES = ("/_ping", "/version", "/info", "/nodes", "/swarm", "/swarm/unlockkey", "/swarm/unlock")
 #: The requests for a single node pass too, so that a host that is gone can be demoted and removed beforehand.
 _NODE_PREFIX = "/nodes/"
-
-
-def version_numbers(version: str) -> tuple[int, ...]:
-    """Returns the first three numbers of a version, as a tuple for comparisons."""
-    return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
 
 
 def require_supported_daemon(server: str, host: str, path: str) -> None:

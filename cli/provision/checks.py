@@ -7,12 +7,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.releases import version_numbers
 from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.labels import SSH_LABEL
 from pyswarm.common.docker.swarm_mode import SWARM_MODE_ADVICE
-from pyswarm.common.text import abridged, is_hostname
+from pyswarm.common.text import abridged, is_hostname, version_numbers
 from pyswarm.common.version import VERSION
 
 if TYPE_CHECKING:
@@ -61,14 +60,7 @@ def install_problems(host: ServerFacts) -> Iterator[str]:
     # A member gets other advice, from ``refuse_older_nodes``.
     if is_too_old(host.release) and not host.is_member:
         yield f"it has pyswarm {host.release}: run 'deploy/install.sh --uninstall' there first, in a clone"
-    yield from list(config_problems(host)) or _renamed_settings(host)
-
-
-def _renamed_settings(host: ServerFacts) -> Iterator[str]:
-    """Yields a message for each setting on the host whose name would keep this release's daemon from starting."""
-    for old_name, name in previous_release.RENAMED_SETTINGS.items():
-        if old_name in host.settings():
-            yield f"{CONFIG_FILE} has {old_name}, which is now called {name}: rename it there"
+    yield from config_problems(host)
 
 
 def config_problems(host: ServerFacts) -> Iterator[str]:

@@ -25,20 +25,20 @@ if TYPE_CHECKING:
 
 
 def refuse_older_nodes(nodes: Sequence[Node], hosts: Iterable[ServerFacts] = ()) -> None:
-    """Raises CliError, with the commands that lead through the previous release, if any of a swarm's nodes is
-    older than that release. A node that is down counts with the release that it has reported last.
+    """Raises CliError, with the commands that lead through each release in between, if any of a swarm's nodes is
+    older than the previous release. A node that is down counts with the release that it has reported last.
 
     ``hosts`` are those that the command has examined over SSH. What is installed there counts too.
     """
     examined = {node["ID"]: host for host in hosts if (node := node_of(host, nodes))}
     hostnames = {node["ID"]: node["Description"]["Hostname"] for node in nodes}
     releases: dict[str, str] = {}
-    older, down = [], []
+    older, down = {}, []
     for node in nodes:
         if release := _older_release(node, examined.get(node["ID"])):
             ref = node_ref(node["ID"], hostnames, {})
             releases[ref] = release
-            older.append(node)
+            older[ref] = node
             if node["Status"]["State"] == "down":
                 down.append(ref)
     if not older:
@@ -49,7 +49,9 @@ def refuse_older_nodes(nodes: Sequence[Node], hosts: Iterable[ServerFacts] = ())
         destinations = [_destination(node, examined.get(node["ID"])) for node in chosen]
         return [] if destinations == [ssh_destination(node) for node in nodes] else destinations
 
-    advice = previous_release.upgrade_advice(releases, arguments_for(older), arguments_for(nodes))
+    advice = previous_release.upgrade_advice(
+        releases, lambda refs: arguments_for([older[ref] for ref in refs]), arguments_for(nodes)
+    )
     if down:
         removal = quoted_command("pyswarm node rm", *down)
         advice += f". Before that, start the hosts that are down, or run {removal} if they are gone for good"

@@ -5,7 +5,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from pyswarm.cli.api.releases import version_numbers
+from pyswarm.common.text import version_numbers
 from pyswarm.manager.consensus.raft.saved import read_log
 from pyswarm.manager.consensus.state.machine import Machine
 

@@ -1,6 +1,7 @@
 """``deploy/install.sh``: what it installs on a host, and that it removes all of it."""
 
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -131,11 +132,12 @@ def test_an_older_host_is_refused_unchanged_also_if_its_daemon_no_longer_starts(
         done = machine.run(SCRIPT, "--with-packages", "--upgrade", new)
         assert (done.returncode, "runs pyswarm 0.9: upgrade the swarm to 0.10 first" in done.stderr) == (1, True)
         assert "git checkout a8691a2c && deploy/install.sh --upgrade" in done.stderr
+        assert "5542d402" not in done.stderr
         assert (machine.changed(), machine.told()) == (before, [])
         machine.run("sh", "-c", "echo exit 1 >/opt/pyswarm/current/bin/pyswarmd")  # as after an upgrade of Debian
 
 
-def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_or_setting(
+def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node(
     machine: InstallHost, tmp_path: Path
 ) -> None:
     previous, new = (machine.take(wheel(tmp_path, release)) for release in ("0.10.0", "0.11.0"))
@@ -154,11 +156,13 @@ def test_a_host_of_the_previous_release_is_upgraded_unless_it_has_an_older_node_
 
     machine.put("/run/state", "active\n")
     report(1, 5, 10, 11)
-    assert "because h1 runs pyswarm 0.1, h5 runs pyswarm 0.5: upgrade the swarm" in refusal()
+    said = refusal()
+    assert "because h1 runs pyswarm 0.1, h5 runs pyswarm 0.5: upgrade the swarm to 0.9 and then to 0.10 " in said
+    assert re.findall(r"older than (\S+), .*\n  git checkout (\w+)", said) == [
+        ("0.9", "5542d402"),
+        ("0.10", "a8691a2c"),
+    ]
     report(10, 11)
-    machine.put("/etc/pyswarm/pyswarmd.toml", "engine-patience = 5\n")
-    assert "now called engine-timeout" in refusal()
-    machine.put("/etc/pyswarm/pyswarmd.toml", "# engine-patience = 5\nengine-timeout = 5\n")
     for says in ("pyswarmd 0.11.0 is installed.", "pyswarmd 0.11.0 is installed already"):
         done = machine.run(SCRIPT, "--upgrade", new)
         assert (done.returncode, says in done.stderr) == (0, True), done.stderr

@@ -53,7 +53,6 @@ def test_a_supported_host_can_join(changes: dict[str, Any]) -> None:
         ({"daemon_path": "/opt/pipx/venvs/pyswarm-cluster/bin/pyswarmd"}, "was not installed by install.sh"),
         ({"release": "0.9.0"}, "it has pyswarm 0.9.0: run 'deploy/install.sh --uninstall'"),
         ({"release": "0.100.0"}, "upgrade the client"),
-        ({"config": b"engine-patience = 5"}, "now called engine-timeout"),
         ({"config": b"mtu = "}, "pyswarmd.toml is invalid"),
         ({"config": b"\xff"}, "pyswarmd.toml is invalid"),
         ({"docker_swarm_state": "active"}, "swarm create --move-in"),

@@ -1,5 +1,6 @@
 """What ``swarm create``, ``node add`` and ``swarm upgrade`` do to which host. ``tests/systemd`` has real hosts."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -228,13 +229,28 @@ def test_no_host_is_changed_while_any_node_is_older_than_the_previous_release(
     swarm.nodes["id4"]["Description"]["Engine"] = engine_of(number)
     swarm.nodes["id4"]["Status"]["State"] = state
     hosts[3].is_reachable = state == "ready"
+    way = "0.10" if number == 9 else "0.9 and then to 0.10"
     for command, named in ((upgrade.upgrade, []), (upgrade.upgrade, hosts[:1]), (add.add, hosts[4:])):
         said = refusal(command, named)
-        assert f"h4 runs pyswarm 0.{number}: upgrade the swarm to 0.10 first" in said
-        assert "'git checkout a8691a2c && pipx install --force . && pyswarm swarm upgrade root@h4'" in said
+        assert f"h4 runs pyswarm 0.{number}: upgrade the swarm to {way} first" in said
+        assert "git checkout a8691a2c && pipx install --force . && pyswarm swarm upgrade root@h4'" in said
         assert "'git checkout - && pipx install --force . && pyswarm swarm upgrade'" in said
         assert ("'pyswarm node rm h4'" in said) == (state == "down")
     assert [each.installations for each in hosts] == [1, 1, 1, 1, 0]
+
+
+def test_each_release_on_the_way_upgrades_only_the_hosts_that_are_older(
+    hosts: list[FakeHost], swarm: FakeSwarm
+) -> None:
+    run(create.create, hosts[:3])
+    swarm.nodes["id2"]["Description"]["Engine"] = engine_of(9)
+    swarm.nodes["id3"]["Description"]["Engine"] = engine_of(5)
+    assert re.findall("'(git .*?)'", refusal(upgrade.upgrade, [])) == [
+        "git checkout 5542d402 && pipx install --force . && pyswarm swarm upgrade root@h3",
+        "git checkout - && git checkout a8691a2c && pipx install --force . "
+        "&& pyswarm swarm upgrade root@h2 root@h3",
+        "git checkout - && pipx install --force . && pyswarm swarm upgrade",
+    ]
 
 
 def test_a_repeated_create_adds_no_host_to_an_older_swarm(hosts: list[FakeHost]) -> None:
@@ -249,7 +265,7 @@ def test_the_way_through_the_previous_release_names_hosts_whose_addresses_are_no
 ) -> None:
     run(create.create, hosts[:2])
     for each in swarm.nodes.values():
-        each["Description"]["Engine"], each["Spec"]["Labels"] = engine_of(5), {}
+        each["Description"]["Engine"], each["Spec"]["Labels"] = engine_of(9), {}
     assert refusal(upgrade.upgrade, []).count("swarm upgrade root@192.0.2.1 root@192.0.2.2'") == 2
     assert refusal(upgrade.upgrade, hosts[:2]).count("swarm upgrade root@h1 root@h2'") == 2
 
@@ -266,23 +282,7 @@ def test_the_previous_release_and_a_node_that_has_never_reported_do_not_stop_an_
     assert [each.installations for each in hosts[:2]] == [2, 2]
 
 
-def test_no_host_is_upgraded_while_one_has_a_setting_that_would_stop_its_daemon(
-    hosts: list[FakeHost], capsys: Capture
-) -> None:
-    run(create.create, hosts[:2])
-    hosts[0].facts = replace(hosts[0].facts, config=b"engine-patience = 5")
-    refusal(upgrade.upgrade, [])
-    assert "now called engine-timeout" in capsys.readouterr().err
-    assert [each.installations for each in hosts[:2]] == [1, 1]
-
-
-def test_the_install_script_knows_the_same_previous_release() -> None:
-    script = (ROOT / "deploy/install.sh").read_text()
-    for name, value in (
-        ("RELEASE", previous_release.VERSION),
-        ("COMMIT", previous_release.COMMIT),
-        ("FORMAT", previous_release.FORMAT),
-    ):
-        assert f"PREVIOUS_{name}={value}" in script.split()
-    for old_name, name in previous_release.RENAMED_SETTINGS.items():
-        assert f"has {old_name}, which is now called {name}" in script
+def test_the_install_script_has_the_same_table_of_releases() -> None:
+    table = " ".join(f"{release}:{commit}" for release, commit in previous_release.RELEASES.items())
+    assert f"readonly RELEASES=({table})" in (ROOT / "deploy/install.sh").read_text().splitlines()
+    assert previous_release.release_of(previous_release.FORMAT) == previous_release.VERSION

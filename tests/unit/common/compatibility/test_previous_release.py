@@ -10,10 +10,18 @@ from pyswarm.common.types import NodeDescription
 H3 = NodeDescription(hostname="h3")
 
 
-@pytest.mark.parametrize(("described", "release"), [(H3, "0.1"), (with_format(H3, 9), "0.9")])
-def test_an_older_host_is_sent_to_the_previous_release(described: NodeDescription, release: str) -> None:
-    with pytest.raises(FailedPrecondition, match=f"^h3 runs pyswarm {release}: .*git checkout a8691a2c "):
+@pytest.mark.parametrize(
+    ("described", "release", "commits"),
+    [(H3, "0.1", ["5542d402", "a8691a2c"]), (with_format(H3, 9), "0.9", ["a8691a2c"])],
+)
+def test_an_older_host_is_sent_through_each_later_release(
+    described: NodeDescription, release: str, commits: list[str]
+) -> None:
+    with pytest.raises(FailedPrecondition, match=f"^h3 runs pyswarm {release}: ") as refusal:
         previous_release.require_supported_node(described)
+    assert str(refusal.value).split("'")[1::2] == [
+        f"git checkout {commit} && deploy/install.sh --upgrade" for commit in commits
+    ]
 
 
 @pytest.mark.parametrize(("number", "is_upgraded"), [(10, False), (11, True), (12, True)])

@@ -222,7 +222,7 @@ def test_a_full_disk_is_an_error_that_names_its_file_system(usage: NodeUsage) ->
 
 
 @pytest.mark.parametrize(
-    ("reads", "remedy"), [(5, "h3 runs pyswarm 0.5: upgrade it to 0.10"), (10, "Start the host")]
+    ("reads", "remedy"), [(5, "h3 runs pyswarm 0.5: upgrade it to 0.9 and then to 0.10"), (10, "Start the host")]
 )
 def test_a_node_that_is_down_is_to_be_upgraded_if_its_release_is_refused(reads: int, remedy: str) -> None:
     (problem,) = status_in(view_of(replace(LOST, description=with_format(LOST.description, reads)))).problems
