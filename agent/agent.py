@@ -82,7 +82,6 @@ from pyswarm.common.system.data_dirs import daemon_dirs
 from pyswarm.common.system.durable import hanging_writes
 from pyswarm.common.types import NodeDescription, TaskStatus
 from pyswarm.common.types.failures import MAX_FAILURES, Failure
-from pyswarm.common.types.saved_logs import DEFAULT_SAVED_LOGS_S
 from pyswarm.overlay.api import name_servers
 from pyswarm.proto import queries
 from pyswarm.proto.jobs import PROVIDE_IMAGES
@@ -398,9 +397,7 @@ class Agent:
 
     def _session_message(self, message: dispatcher_pb2.SessionMessage) -> None:
         self._volumes.trash.set_retention(message.volumes.trash_s)
-        # A leader of the previous release names no time.
-        has_time = message.HasField("saved_logs_s")
-        self._saved_logs.set_retention(message.saved_logs_s if has_time else DEFAULT_SAVED_LOGS_S)
+        self._saved_logs.set_retention(message.saved_logs_s)
         self._recorded_volumes.set(message.volumes.recorded)
         self._claimed_volumes.set(message.volumes.claimed)
         self._on_session(message)

@@ -60,8 +60,6 @@ CREATE_BACKUP_SET = JobKind("backup.create-set", BackupSetOrder, BackupSetResult
 #: with ``is_captured``.
 CAPTURE_VOLUMES = JobKind("backup.capture", BackupSetOrder, BackupSetResult)
 SURVEY_VOLUMES = JobKind("backup.survey", list[str], dict[str, Survey])
-#: Only a leader of release 0.9 orders this job, while a new manager has not reported yet.
-VERIFY_BACKUP = JobKind("backup.verify", ReadOrder, _EMPTY)
 #: The result describes the damage, if there is any.
 CHECK_BACKUPS = JobKind("backup.check", CheckOrder, bytes)
 COMPARE_BACKUP = JobKind("backup.compare", CompareOrder, CompareResult)

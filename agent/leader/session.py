@@ -31,7 +31,6 @@ from pyswarm.agent.leader.late_replies import unless_replaced
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.tasks.assignments import Assignment, RemovedObject, UnreadableObject
 from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, StatusReports, TaskReport, status_updates
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.election_times import LONGEST_ELECTION_S
 from pyswarm.common.errors import (
@@ -539,10 +538,9 @@ def decoded(change: pb.AssignmentChange) -> Assignment | None:
         log.warning("unknown kind of assignment", kind=change.kind, id=change.id)
         return None
     try:
-        assigned = msgspec.msgpack.decode(change.object, type=_ASSIGNED_TYPES[change.kind])
+        return msgspec.msgpack.decode(change.object, type=_ASSIGNED_TYPES[change.kind])
     except UNREADABLE_DATA as exc:
         return UnreadableObject(change.kind, change.id, str(exc))
-    return previous_release.received_task(assigned) if isinstance(assigned, Task) else assigned
 
 
 def _local_addrs() -> list[str]:

@@ -7,7 +7,6 @@ slow reader slows down the reading from the engine.
 """
 
 import asyncio
-import math
 from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, aclosing
@@ -51,8 +50,7 @@ class Subscription:
         self._ended_ids: deque[str] = deque()
         self._pumps: TaskGroupOwner | None = None
         self._waiting: asyncio.Queue[Chunk | pb.LogEnd] = asyncio.Queue(MAX_WAITING)
-        # A leader of the previous release gives no credit.
-        self._credit_bytes = order.credit_bytes if order.HasField("credit_bytes") else math.inf
+        self._credit_bytes = order.credit_bytes
         self._credited = asyncio.Event()
         self.order(order.tasks)
 

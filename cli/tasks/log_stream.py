@@ -14,7 +14,7 @@ from pyswarm.cli.api.http import HttpReply
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.docker.log_frames import HEADER_BYTES, SYSTEM, TASK_NAME_DETAIL
-from pyswarm.common.text import escaped, is_number
+from pyswarm.common.text import escaped
 from pyswarm.common.values.moments import parse_moment
 
 MOMENT = ParsedType("time", lambda text: parse_moment(text, time.time()))
@@ -47,19 +47,15 @@ class LogOrigin(NamedTuple):
     slot: str = ""
 
 
-def removed_logs(client: Client, query: list[tuple[str, str]], missing: str) -> HttpReply:
+def removed_logs(client: Client, query: list[tuple[str, str]]) -> HttpReply:
     """Opens a stream of logs whose query names only removed tasks and services, or a stack. Raises CliError if
-    there are no such logs, with the text ``missing`` if the daemon runs the previous release.
+    there are no such logs.
     """
     try:
         return client.stream("/pyswarm/logs", query)
     except DaemonError as exc:
         if exc.status == 404:
             raise CliError(str(exc)) from exc
-        # The previous release finds any query without a service invalid, and this release only a wrong tail.
-        tail = dict(query).get("tail", "all")
-        if exc.status == 400 and (tail == "all" or is_number(tail)):
-            raise CliError(missing) from exc
         raise
 
 

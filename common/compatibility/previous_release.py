@@ -10,10 +10,8 @@ Whatever this release adds passes one gate, the format ``NEW_FORMAT``:
 - A new behaviour of agents is asked only of a node for which ``runs_this_release`` returns True.
 
 The next release deletes these marks and questions. See docs/design/raft.md, "Managers of two releases".
-It also deletes ``overlay/etcd/previous_values.py``, which reads what a leader of the previous release writes;
-``overlay/dns/previous_sockets.py`` and the firewall's ``_PREVIOUS_OPENINGS``, which clear up after its resolver;
-the job ``VERIFY_BACKUP`` in ``proto/jobs.py``, which only such a leader orders; and the fields that only that
-release reads: ``keeps_groups``, ``keeps_any_spelling``, ``needs_upgrade`` and ``reports_pause``.
+It also deletes what only the previous release reads, which is ``lists_files`` in the check of a stack, and the
+conversion of the proxy's state file in ``overlay/proxy/reconcile.py``, which every host has run by then.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -21,7 +19,6 @@ from typing import Final
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import command_line, in_quotes
-from pyswarm.common.compatibility import old_causes
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import abridged, version_numbers
@@ -36,16 +33,6 @@ VERSION: Final = list(RELEASES)[-1]
 FORMAT: Final = 10
 #: The format of whatever the previous release does not know.
 NEW_FORMAT: Final = 11
-#: The path at which a joining host of the previous release asks for its certificate if it has a data-path address.
-DATA_PATH_CERTIFICATE_PATH: Final = "/v2/certificate"
-
-# A leader of the previous release may have stored texts without their causes, and sends them like that to agents
-# and gateways. An agent of that release may report such a status from its task database. These functions add the
-# causes. Such hosts also decide by the words, so the texts in ``tests/golden/older_texts.json`` must stay for now.
-received_task: Final = old_causes.of_task
-received_status: Final = old_causes.of_status
-received_service: Final = old_causes.of_service
-received_node: Final = old_causes.of_node
 
 
 def runs_this_release(description: NodeDescription) -> bool:

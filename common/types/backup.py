@@ -230,8 +230,6 @@ class BackupOrder(Object, frozen=True):
     grant: RepositoryGrant
     #: For how long the node may pause the volume's containers; with 0 it pauses none.
     max_pause_s: float = 0.0
-    #: Always set. Otherwise a node of release 0.9 answers with a ``Snapshot`` instead of a ``BackupResult``.
-    reports_pause: bool = False
     #: If the volume is a path of the host: its ``Volume.mount_point`` and ``Volume.inner_disks``.
     mount_point: str = ""
     inner_disks: tuple[str, ...] = ()

@@ -84,7 +84,7 @@ class DrillService(Object, frozen=True):
     #: If the copy has a newer image: the ``VOLUME`` paths of today's image at which the service has data.
     volume_paths: tuple[str, ...] = ()
     #: If it is a sidecar: the name of the service whose copy's network namespace it joins, which comes earlier in
-    #: the order. A node of the previous release does not get such a copy.
+    #: the order.
     owner: str = ""
 
     @property

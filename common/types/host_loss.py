@@ -118,8 +118,7 @@ class ServicePlan(Object, frozen=True, omit_defaults=False):
     text: str = ""
     #: The service's project or stack. Set in replies only.
     project: str = ""
-    #: None if a manager of the previous release has made the plan.
-    if_drained: DrainEffect | None = None
+    if_drained: DrainEffect = DrainEffect.NONE
 
 
 class HostLossPlan(Object, frozen=True, omit_defaults=False):
@@ -136,8 +135,6 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     groups: tuple[GroupPlan, ...] = ()
     #: The domains that resolve to this host only.
     domains: tuple[str, ...] = ()
-    #: Never set. A client of release 0.9 fails if a plan lacks this field.
-    needs_upgrade: bool = False
     #: The backup stores and hosts that could not be searched for newer backups. Set in replies only.
     unread_stores: tuple[str, ...] = ()
     #: Sentences that name the files that have differed from a backup. Set in replies only.

@@ -114,10 +114,4 @@ class HostAnswer(Object, frozen=True):
     error: str = ""
     #: For each group, whether the node could take the group's tasks.
     has_room: tuple[bool, ...] = ()
-    #: Always true in an answer: the managers keep services that share a volume together.
-    keeps_groups: bool = False
-    #: Whether the swarm can record paths of this node.
-    keeps_paths: bool = False
     path_details: tuple[PathDetails, ...] = ()
-    #: Always true in an answer: the managers record paths with unusual spaces and joiners.
-    keeps_any_spelling: bool = False

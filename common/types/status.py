@@ -255,5 +255,4 @@ class SwarmStatus(Object, frozen=True):
     recovery_key_unseen: bool = False
     #: The names of the services and nodes in each ``Condition``, unless they have an error.
     conditions: dict[str, tuple[str, ...]] = {}
-    #: None if a manager of the previous release has answered.
-    standings: Standings | None = None
+    standings: Standings = Standings(nodes={}, services={}, stacks={})

@@ -6,7 +6,6 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import NO_FACTS
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.secret_versions import file_of, number_of, split_name
 from pyswarm.common.services.update_messages import facts_json
 from pyswarm.common.types import (
@@ -194,7 +193,6 @@ def _domains(endpoint: Endpoint) -> Json:
 
 def service(obj: Service, status: Json | None = None, defaults: bool = False) -> Json:
     """Returns a service as Docker's JSON. ``status`` is its ``ServiceStatus``, if the client asked for that."""
-    obj = previous_release.received_service(obj)
     spec = service_spec(obj.spec, defaults)
     view = {**head(obj), "Spec": spec, "Endpoint": _endpoint(obj, spec)}
     if obj.previous_spec is not None:
@@ -274,7 +272,6 @@ def service_status(obj: ServiceStatus) -> Json:
 
 def task(obj: Task, networks: Mapping[str, Network]) -> Json:
     """Returns a task as Docker's JSON. ``networks`` has the networks that the task may be attached to, by ID."""
-    obj = previous_release.received_task(obj)
     spec = ServiceSpec(task_template=obj.spec)
     view: Json = {
         **head(obj),

@@ -11,7 +11,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.nodes.public_addrs import is_public_addr, public_addrs
@@ -230,7 +229,6 @@ def node(obj: Node, tls_info: Json) -> Json:
     """Returns a node as Docker's JSON. ``tls_info`` is the value for its field ``TLSInfo``: the root certificates
     that it trusts, and its certificate's issuer.
     """
-    obj = previous_release.received_node(obj)
     description = obj.description
     view: Json = {
         **head(obj),

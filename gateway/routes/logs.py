@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, aclosing
 
 from aiohttp import web
 
-from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import is_number
 from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag
 from pyswarm.gateway.docker_json.query_times import moment_of
@@ -109,9 +109,7 @@ async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty
         streams = [await stack.enter_async_context(aclosing(log.data())) for log in logs]
         # The response starts only when it is certain that there is something to send.
         earlier = [streams.pop(0)] if wanted[0].HasField("removed") else []
-        for data in earlier:
-            await _open_removed(data, is_alone=not streams)
-        for data in streams:
+        for data in (*earlier, *streams):
             await anext(data, b"")
         await response.prepare(request)
         try:
@@ -122,17 +120,6 @@ async def _stream(request: web.Request, wanted: list[pb.ReadLogsRequest], *, tty
             await response.write(b"".join(log.flush() for log in logs))
     await response.write_eof()
     return response
-
-
-async def _open_removed(data: AsyncGenerator[bytes, None], *, is_alone: bool) -> None:
-    """Opens the stream of the logs of removed tasks and services. A leader of the previous release refuses the
-    request as invalid, and the other logs are then sent without this stream.
-    """
-    try:
-        await anext(data, b"")
-    except InvalidArgument as exc:
-        if is_alone:
-            raise NotFound("no such task or service, and saved logs need upgraded managers") from exc
 
 
 async def _copy_all(streams: list[AsyncGenerator[bytes, None]], response: web.StreamResponse) -> None:

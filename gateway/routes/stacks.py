@@ -49,7 +49,6 @@ class _Batch(msgspec.Struct, rename="pascal"):
     position: Annotated[int, msgspec.Meta(ge=0, le=_MAX_BATCHES)] = 0
     batches: Annotated[int, msgspec.Meta(ge=0, le=_MAX_BATCHES)] = 0
     keeps_containers: bool = False
-    lists_files: bool = False
     volumes: tuple[_VolumeUpdate, ...] = ()
     adoptions: tuple[_VolumeUpdate, ...] = ()
 
@@ -69,7 +68,9 @@ async def check(request: web.Request) -> web.Response:
         return json_response(exc.answer)
     asked.removed.extend(str(name) for name in _listed(raw, "Removed"))
     asked.upload, asked.batches = about.upload, about.batches
-    asked.lists_files, asked.keeps_containers = about.lists_files, about.keeps_containers
+    asked.keeps_containers = about.keeps_containers
+    # A leader of the previous release would otherwise ignore the secrets and configs.
+    asked.lists_files = True
     reply = await control.call(calls.CHECK_STACK, asked, timeout_s=_LARGE_TIMEOUT_S if about.batches else None)
     refusal = {"Kind": reply.kind, "Name": reply.name, "Message": reply.error}
     if reply.holder:

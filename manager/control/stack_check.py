@@ -111,7 +111,7 @@ class StackCheck(ControlHandlers):
             request.removed,
             networks,
             services,
-            files=files if request.lists_files else None,
+            files=files,
             keeps_containers=request.keeps_containers,
             paths=paths,
             adoptions=adoptions,

@@ -13,9 +13,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns.containers import ContainerListeners
-from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
 from pyswarm.overlay.dns.metrics import DnsMetrics
-from pyswarm.overlay.dns.previous_sockets import PREVIOUS_HOLDER, answer_until_closed
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.saved import SavedNames
 from pyswarm.overlay.dns.server import DnsServer
@@ -72,8 +70,6 @@ class NameService(OverlayPart):
         holder_path = None if holder_socket is None else holder_socket.with_name(_CONTAINERS_HOLDER)
         self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path)
         self._server = DnsServer(self._resolver, metrics, RESOLVER_ADDR, RESOLVER_SOCKET_PORT, holder_socket)
-        self._previous_holder = None if holder_socket is None else holder_socket.with_name(PREVIOUS_HOLDER)
-        self._metrics = metrics
         self._tasks = TaskGroupOwner("overlay")
         self._listening = False
         self._last_error = ""
@@ -89,9 +85,6 @@ class NameService(OverlayPart):
                 self._tasks.spawn(self._stop_waiting_later(), "dns-first-state")
         await self._containers.start()
         await self._try_to_listen()
-        if self._previous_holder is not None:
-            handler = QueryHandler(self._resolver, self._metrics, OpenQueries())
-            self._tasks.spawn(answer_until_closed(self._previous_holder, handler, self._clock), "dns-previous")
         self._tasks.keep(self._retry_forever, "dns-upkeep")
 
     async def stop(self, *, for_good: bool = False) -> None:

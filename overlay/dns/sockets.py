@@ -35,12 +35,12 @@ def take_sockets(addr: str, port: int, holder_socket: Path | None) -> ResolverSo
     """
     if holder_socket is None:
         return _bind(addr, port)
-    held = from_holder(holder_socket)
+    held = _from_holder(holder_socket)
     if held is not None:
         return held
     made = _bind(addr, port)
     start_holder(_HOLDER, (made.udp, made.tcp), holder_socket)
-    held = from_holder(holder_socket)
+    held = _from_holder(holder_socket)
     if held is None:
         return made
     made.udp.close()
@@ -60,7 +60,7 @@ def _bind(addr: str, port: int) -> ResolverSockets:
     return ResolverSockets(udp, tcp)
 
 
-def from_holder(holder_socket: Path) -> ResolverSockets | None:
+def _from_holder(holder_socket: Path) -> ResolverSockets | None:
     """Returns the sockets of the helper process at ``holder_socket``, or None if none runs there. Blocks."""
     lease = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     held = received_from(holder_socket, lease, 2)

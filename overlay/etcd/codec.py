@@ -22,7 +22,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.network.fence import Fence
-from pyswarm.overlay.etcd import previous_values
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     EntryKey,
@@ -95,13 +94,10 @@ def _encode(entry: object) -> bytes:
 
 def _decode(value: bytes, kind: type[V]) -> V:
     """Returns the node, network, service or endpoint in an etcd value. Raises one of ``UNREADABLE_DATA``."""
-    entry = msgspec.json.decode(value.removeprefix(previous_values.ENCRYPTED_PREFIX), type=kind)
-    if not isinstance(entry, ServiceEntry):
-        return entry
-    service = previous_values.restored_service(entry)
-    if service.ipv6_only_ports:
-        service = replace(service, ports=(*service.ports, *service.ipv6_only_ports))
-    return cast(V, service)
+    entry = msgspec.json.decode(value, type=kind)
+    if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
+        return cast(V, replace(entry, ports=(*entry.ports, *entry.ipv6_only_ports)))
+    return entry
 
 
 def encode_fence(fence: Fence) -> bytes:

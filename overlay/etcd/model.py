@@ -199,8 +199,6 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     scaled_to_zero: bool | msgspec.UnsetType = msgspec.UNSET
     #: The subnets of the clients that may reach its published ports. Written only if access is restricted.
     ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: Only in the values that the previous release writes to etcd. See `previous_values`.
-    restricted_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
     #: Those of ``ports`` that answer over IPv6. Written only if there are any.
     ipv6_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
     #: Those of ``ports`` that are closed to IPv4 clients. Written only if there are any.

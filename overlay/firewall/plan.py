@@ -27,7 +27,7 @@ from pyswarm.overlay.firewall.rules import (
     may_drop,
 )
 from pyswarm.overlay.types import names
-from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, bridge_name
+from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, bridge_name
 from pyswarm.overlay.types.proxy import PROXY_UID
 
 #: The first packet of a connection.
@@ -63,8 +63,9 @@ class Opening(NamedTuple):
         return f"pyswarm {self.name}" if chain.program == "nft" else f"{self.iptables} -j ACCEPT"
 
 
-def _query_openings(port: int, name: str) -> Iterator[Opening]:
-    """Yields the accept rules for containers' DNS queries to this port of pyswarm's resolver."""
+def _query_openings() -> Iterator[Opening]:
+    """Yields the accept rules for containers' DNS queries to pyswarm's resolver."""
+    port = RESOLVER_SOCKET_PORT
     bridges = {"psw*": (EGRESS_DEVICE, bridge_name(4096)), "docker_gwbridge": ("docker_gwbridge",)}
     for pattern, devices in bridges.items():
         for protocol in ("udp", "tcp"):
@@ -74,7 +75,7 @@ def _query_openings(port: int, name: str) -> Iterator[Opening]:
                 {**_TO_RESOLVER, "iif": devices, "protocol": (protocol,)},
                 f"-d {RESOLVER_ADDR}/32 -i {pattern.replace('*', '+')} -p {protocol} -m {protocol} --dport {port}",
                 f'iifname "{pattern}" ip daddr {RESOLVER_ADDR} {protocol} dport {port}',
-                f"{name} {devices[0]} {protocol}",
+                f"queries {devices[0]} {protocol}",
             )
 
 
@@ -82,7 +83,7 @@ def _openings() -> Iterator[Opening]:
     """Yields the accept rules that every host's firewall needs: for DNS queries to pyswarm's resolver, for the
     pings with which hosts probe each other, and for the HTTPS proxy's connections to tasks.
     """
-    yield from _query_openings(RESOLVER_SOCKET_PORT, "queries")
+    yield from _query_openings()
     for device in names.DEVICES:
         peer = (address(names.mesh_addr(1, device)),)
         yield Opening(
@@ -146,8 +147,6 @@ def _replication_opening(hook: Hook, direction: Literal["i", "o"]) -> Opening:
 
 
 _OPENINGS = tuple(_openings())
-#: The rules that only the previous release adds.
-_PREVIOUS_OPENINGS = tuple(_query_openings(RESOLVER_PORT, "dns"))
 _WITH_REPLICATION = (*_OPENINGS, _replication_opening("input", "i"), _replication_opening("output", "o"))
 
 
@@ -170,8 +169,7 @@ def additions(chain: BaseChain, *, replicates: bool = False) -> list[str]:
 
 def removals(chain: BaseChain) -> list[str]:
     """Returns the nft or iptables commands that remove pyswarm's rules from ``chain``."""
-    openings = (*_WITH_REPLICATION, *_PREVIOUS_OPENINGS)
-    labels = {opening.label(chain) for opening in openings if opening.hook == chain.hook}
+    labels = {opening.label(chain) for opening in _WITH_REPLICATION if opening.hook == chain.hook}
     ours = [rule for rule in chain.chains.get(chain.name, ()) if rule.label in labels]
     if chain.program == "nft":
         return [f"delete rule {chain.table} {chain.name} handle {rule.handle}" for rule in ours]

@@ -22,8 +22,8 @@ log = get_logger("proxy")
 
 #: The file with the current `ProxyState`, from which the next daemon continues.
 _STATE_FILE = "state.json"
-#: Releases up to 0.9 begin a state file that has domain options with this prefix. Such a file stays until the
-#: proxy's state changes.
+#: Releases up to 0.9 begin a state file that has domain options with this prefix. Release 0.10 leaves such a
+#: file as it is until the proxy's state changes.
 _FORMER_STATE_PREFIX = "options:"
 #: The file that exists while the running haproxy is known to match its files. It holds the count of removed
 #: certificates.
@@ -73,9 +73,10 @@ class ProxyReconciler:
         """Loads the proxy's state from the files that an earlier daemon left, and finds out whether haproxy is in
         sync with it.
         """
+        with Containment("overlay.proxy-adoption", None):
+            self._convert_state_file()
         try:
-            text = (self._process.read(_STATE_FILE) or "").removeprefix(_FORMER_STATE_PREFIX)
-            self.state = msgspec.json.decode(text, type=ProxyState)
+            self.state = msgspec.json.decode(self._process.read(_STATE_FILE) or "", type=ProxyState)
         except msgspec.DecodeError:
             return
         # One bad backend must not end the daemon's start. haproxy then counts as out of sync, and is reloaded.
@@ -86,6 +87,12 @@ class ProxyReconciler:
                 # Another release may have written other files for the same state.
                 files = self.files(self.state)
                 self._in_sync = all(self._process.read(name) == files[name] for name in files)
+
+    def _convert_state_file(self) -> None:
+        """Rewrites a state file of release 0.9 in today's form, which the previous release reads too."""
+        text = self._process.read(_STATE_FILE) or ""
+        if text.startswith(_FORMER_STATE_PREFIX):
+            self._process.write(_STATE_FILE, text.removeprefix(_FORMER_STATE_PREFIX))
 
     @property
     def is_in_sync(self) -> bool:

@@ -15,6 +15,7 @@ from support.sized_volumes import volume_store
 
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.pauses import EnginePauses
+from pyswarm.agent.volumes.backups.checks import BackupChecks
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
 from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Jobs
@@ -29,7 +30,7 @@ from pyswarm.common.types.backup import (
     BackupResult,
     BackupSetOrder,
     BackupSetResult,
-    ReadOrder,
+    CheckOrder,
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
@@ -50,6 +51,7 @@ class Host:
         repositories = Repositories(disk, lambda: identity, lambda _name: (), clock)
         self.jobs = Jobs(clock, lambda: identity)
         self.sources = BackupSources(volumes, pauses, clock)
+        BackupChecks(self.sources, repositories).register(self.jobs)
         BackupJobs(volumes, self.sources, repositories, lambda: identity).register(self.jobs)
 
     @property
@@ -103,7 +105,8 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
     assert (away.error_code, "knows no manager" in away.error) == ("failed_precondition", True)
 
     host.repository = repository
-    assert (await host.run("backup.verify", ReadOrder(backup=good, grant=host.grant))).error == ""
+    checked = await host.run("backup.check", CheckOrder(grant=host.grant, snapshot=good.snapshot))
+    assert (checked.error, checked.result) == ("", b"")
 
 
 async def test_only_the_captured_data_is_stored(host: Host) -> None:

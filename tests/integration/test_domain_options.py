@@ -113,8 +113,10 @@ async def test_logins_outlast_a_restart_of_the_daemon(bench: ProxyBench) -> None
     first_time = asyncio.gather(status(bench, login("bob:pässword")), status(bench, login("bob:wrong")))
     assert (await status(bench, login()), await status(bench)) == (200, 401)
     # Release 0.9 stores a state with domain options in this form.
-    bench.process.write("state.json", f"options:{bench.process.read('state.json')}")
+    state = bench.process.read("state.json")
+    bench.process.write("state.json", f"options:{state}")
     await bench.new_service()  # which hears nothing of a leader
+    assert bench.process.read("state.json") == state
     assert await first_time == [200, 401]
 
 

@@ -143,14 +143,6 @@ def test_containers_reach_the_resolver_and_nothing_else_until_the_host_leaves(na
     assert within(host, lambda: change_firewalls(plan.removals)).chains == before
 
 
-def test_the_previous_releases_rules_for_queries_are_removed_too(net: Net) -> None:
-    host = net.hosts[0]
-    load(host, "iptables -P INPUT DROP")
-    before = within(host, read_firewalls).chains
-    load(host, f"iptables -I INPUT -d {RESOLVER_ADDR} -i psw+ -p udp --dport 53 -j ACCEPT")
-    assert within(host, lambda: change_firewalls(plan.removals)).chains == before
-
-
 def test_a_rule_before_ours_wins_and_is_reported(net: Net) -> None:
     host = net.hosts[0]
     for _ in range(2):

@@ -16,11 +16,11 @@ MUTANTS = (
     ),
     safeguard(
         "older-status-has-no-causes",
-        "a paused task that an agent of release 0.9 reports without causes gets no traffic",
+        "a paused task that an earlier release has stored without causes gets no traffic",
         "of_status",
         " or older_texts.task_causes(status.message, status.err)",
         "",
-        "unit/common/test_older_texts.py::test_the_leader_adds_the_causes_to_a_reported_status",
+        "unit/common/test_older_texts.py::test_a_stored_status_gets_its_causes",
     ),
     safeguard(
         "conversion-holds-up-the-leader",

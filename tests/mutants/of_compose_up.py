@@ -46,7 +46,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "secrets-are-not-checked-first",
         "a refused secret leaves the deployment's other secrets as they are",
         "StackCheck._check_batches",
-        "files=files if request.lists_files else None",
+        "files=files",
         "files=None",
         f"{_REFUSED}::test_a_refused_secret_leaves_the_earlier_secrets_alone",
     ),

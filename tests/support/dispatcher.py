@@ -20,6 +20,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.cluster import DEFAULT_SAVED_LOGS_S
 from pyswarm.proto.errors import SessionInvalid, abort_with
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 from pyswarm.proto.v1 import dispatcher_pb2_grpc
@@ -162,7 +163,11 @@ class FakeDispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         await self._tell()
         peers = [pb.Peer(node_id=f"m{n}", addr=addr) for n, addr in enumerate(self.managers or [self.addr])]
         yield pb.SessionMessage(
-            session_id=session_id, managers=peers, heartbeat_period_ms=self.period_ms, volumes=self.volumes
+            session_id=session_id,
+            managers=peers,
+            heartbeat_period_ms=self.period_ms,
+            volumes=self.volumes,
+            saved_logs_s=DEFAULT_SAVED_LOGS_S,
         )
         await asyncio.Event().wait()
 

@@ -94,7 +94,6 @@ class BackupJobs:
         jobs.register(actions.CREATE_BACKUP_SET, self._create_set)
         jobs.register(actions.CAPTURE_VOLUMES, self._capture)
         jobs.register(actions.SURVEY_VOLUMES, self._survey)
-        jobs.register(actions.VERIFY_BACKUP, self._verify)
         jobs.register(actions.DOWNLOAD_BACKUP, self._download)
         jobs.register(actions.RESTORE_BACKUP, self._restore)
         jobs.register(actions.DISCARD_RESTORE, self._discard)
@@ -245,13 +244,6 @@ class BackupJobs:
 
     async def _survey(self, job: Job[list[str]]) -> dict[str, Survey]:
         return await self._sources.surveys(job.request)
-
-    async def _verify(self, job: Job[ReadOrder]) -> None:
-        order = job.request
-        snapshot, progress = order.backup.snapshot, _progress_of(job, order)
-        await self._with_restic(
-            order.grant, lambda restic: restic.verify(snapshot.id, progress, snapshot.size_bytes)
-        )
 
     async def _prune(self, job: Job[PruneOrder]) -> None:
         order = job.request

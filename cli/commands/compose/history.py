@@ -55,7 +55,6 @@ def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
     summary, missing = deployment["Note"], deployment["MissingImages"]
     backups = [truncated_id(backup_id, in_full) for backup_id in deployment["Backups"]]
     changes = abridged(summary["Changes"], len(summary["Changes"]) if in_full else _MAX_CHANGES)
-    # A leader of the previous release observes no deployments.
     remark = "no backup before" if deployment.get("IsObserved") else ""
     return {
         "Number": deployment["Number"],

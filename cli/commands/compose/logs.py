@@ -77,10 +77,7 @@ def logs(
     with closing(Client(client.host)) as streaming:
         prefixes = _Prefixes(client, project, services, is_colored=is_colored)
         lines = LogLines(None if no_log_prefix else prefixes.of, timestamps=timestamps, prefix_first=True)
-        if services:
-            reply = streaming.stream("/pyswarm/logs", query)
-        else:
-            reply = removed_logs(streaming, query, f"project {project} has no such services in the swarm")
+        reply = streaming.stream("/pyswarm/logs", query) if services else removed_logs(streaming, query)
         for data in received(streaming, reply):
             for stream, text in lines.of(data):
                 write_bytes(sys.stderr if stream == SYSTEM else sys.stdout, text)

@@ -90,8 +90,8 @@ def _open(client: Client, target: str, query: dict[str, str], *, raw: bool) -> t
     """
     try:
         kind, found = service_or_task(client, target)
-    except NoSuchServiceOrTask as exc:
-        return removed_logs(client, [*query.items(), ("removed", target)], str(exc)), True, 1
+    except NoSuchServiceOrTask:
+        return removed_logs(client, [*query.items(), ("removed", target)]), True, 1
     spec, width = found["Spec"], _width(kind, found)
     tty = bool((spec["TaskTemplate"] if kind == "services" else spec)["ContainerSpec"].get("TTY"))
     if tty and not raw:

@@ -14,7 +14,7 @@ from pyswarm.cli.commands.swarm.lock import print_unlock_command
 from pyswarm.cli.commands.swarm.restore_from_store import restore_from_store
 from pyswarm.cli.commands.user import print_users
 from pyswarm.cli.parsing.base import command, pass_client
-from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported, UsageError
+from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input, with_line_feeds
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.output_files import write_file
@@ -117,10 +117,8 @@ def _key_of_backup(client: Client, passphrase_file: str | None, *, daily: bool) 
     if unlock_key := client.get("/swarm/unlockkey")["UnlockKey"]:
         return BackupKey("unlock key", unlock_key)
     if daily:
-        # A leader of the previous release does not know whether the key has been shown.
-        with suppress(Unsupported):
-            if recovery_key := client.get("/pyswarm/recovery-key/known")["RecoveryKey"]:
-                return BackupKey("recovery key", recovery_key)
+        if recovery_key := client.get("/pyswarm/recovery-key/known")["RecoveryKey"]:
+            return BackupKey("recovery key", recovery_key)
         warn(
             None, ["this backup is in clear text, as nobody has saved the recovery key: run 'pyswarm backup key'"]
         )

@@ -46,7 +46,6 @@ class Recorder:
         renew(self._client, self._lock)
         path = project_path(self._lock.project, "deployments")
         body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
-        # A daemon of the previous release ignores an unknown parameter, but would refuse an unknown field.
         self._client.post(path, body, token=self._lock.token, fromFiles=str(int(from_files)))
         self._has_begun = True
 

@@ -127,7 +127,6 @@ class DeploymentBackup:
         self._check_stored()
 
     def _begin(self, *, waits_for_sizes: bool) -> Any:
-        # A daemon of the previous release ignores an unknown parameter, but would refuse an unknown field.
         return self._ask({"IsForDeployment": True}, waitsForSizes=str(int(waits_for_sizes)))
 
     def _ask(self, request: dict[str, Any], **query: str) -> Any:
@@ -248,8 +247,7 @@ def _failure_of(backup: Any) -> str:
 
 def _raise_if_failed(backup: Any) -> None:
     if reason := _failure_of(backup):
-        # A gateway of the previous release names no causes.
-        is_too_large = ErrorCause.TOO_LARGE in backup.get("Causes", ())
+        is_too_large = ErrorCause.TOO_LARGE in backup["Causes"]
         raise _WorthRepeating(reason) if is_too_large else CliError(reason)
 
 

@@ -43,6 +43,7 @@ def first_refused(
     are the names of the services that are removed first. ``keeps_containers`` says that the deployment removes no
     standalone container.
     """
+    # A gateway of the previous release ignores the secrets and configs without ``ListsFiles``.
     about = {"Removed": removed, "ListsFiles": True, "KeepsContainers": keeps_containers}
     batches = in_batches(parts)
     if len(batches) == 1:

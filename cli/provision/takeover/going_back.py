@@ -25,6 +25,7 @@ from pyswarm.cli.provision.takeover.inventory import (
 )
 from pyswarm.cli.provision.takeover.journal import Journal, on_each
 from pyswarm.cli.provision.takeover.machine import Machine
+from pyswarm.cli.provision.takeover.older_records import with_baseline
 from pyswarm.cli.provision.takeover.record import (
     Attachment,
     Member,
@@ -78,8 +79,8 @@ class GoingBack:
         if (swarm := self._new_swarm()) is not None:
             services = self._services_in(swarm, hosts)
             obstacles += way_back.swarm_obstacles(record.inventory, swarm, services)
+            record = with_baseline(record, swarm)
             changes += way_back.changes(record, way_back.summary(swarm, record.inventory.services))
-            changes += way_back.unlisted_changes(record, swarm)
         containers = [
             f"{host.hostname}/{container['Name'].lstrip('/')}"
             for host in hosts.values()

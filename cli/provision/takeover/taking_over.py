@@ -31,6 +31,7 @@ from pyswarm.cli.provision.takeover.inventory import (
 from pyswarm.cli.provision.takeover.journal import Journal
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.obstacles import node_obstacles, obstacles, work_in_progress
+from pyswarm.cli.provision.takeover.older_records import lacks_baseline, with_baseline
 from pyswarm.cli.provision.takeover.open_ports import port_obstacles
 from pyswarm.cli.provision.takeover.record import (
     MANAGER_PORT,
@@ -166,7 +167,10 @@ class TakingOver:
             Step.START: self._start,
             Step.CONFIRM: self._confirm,
         }
-        self._journal.run(steps, methods)
+        journal = self._journal
+        if lacks_baseline(journal.record):
+            journal.record = with_baseline(journal.record, survey_objects(journal.swarm))
+        journal.run(steps, methods)
 
     def _form(self) -> None:
         journal = self._journal
@@ -245,10 +249,6 @@ class TakingOver:
             body = {"Spec": _with_file_ids(service.spec, ids), "VirtualIPs": service.virtual_ips}
             auth = self._auths.get(_image_of(service), "")
             warn(_naming(f"service {service.name}", swarm.post, _path_of(service), body, registry_auth=auth))
-        self._take_baseline()
-
-    def _take_baseline(self) -> None:
-        journal = self._journal
         baseline = summary(survey_objects(journal.swarm), journal.inventory.services)
         journal.record = replace(journal.record, baseline=baseline)
 
@@ -304,10 +304,6 @@ class TakingOver:
         journal = self._journal
         inventory, swarm = journal.inventory, journal.swarm
         journal.each(lambda machine, _: _require_outside_docker_swarm(machine))
-        if not journal.record.baseline:
-            # Release 0.9 has begun this takeover.
-            self._take_baseline()
-            journal.run([Step.START], {})
         # A paused node has kept its tasks, so it is paused again only when they run.
         wanted = {m.id: "drain" if m.availability == "drain" else "active" for m in inventory.members}
         actions.set_availabilities(journal, swarm, wanted)

@@ -35,7 +35,9 @@ from pyswarm.common.types.copies import CopyState
 from pyswarm.common.volumes.names import is_path, on_host
 
 #: Earlier settings may not suit the data that a service has now.
-_RISKY = ("image", "mounts", "secrets")
+#: The only aspect in the baseline of a service whose former settings are not known.
+UNKNOWN_ASPECT = "settings"
+_RISKY = ("image", "mounts", "secrets", UNKNOWN_ASPECT)
 #: The entry of a service's summary that is no setting: it is empty unless the service can write to a mount.
 _WRITES = "writes"
 #: The fields that are aspects of their own, or no settings.
@@ -171,16 +173,6 @@ def changes(record: Record, now: Summary) -> Iterator[Change]:
         ]:
             is_risky = name in with_data and any(aspect in _RISKY for aspect in aspects)
             yield Change(f"{name} gets its former {', '.join(aspects)} back", is_risky)
-
-
-def unlisted_changes(record: Record, swarm: NewSwarm) -> Iterator[Change]:
-    """Yields a change for each updated service if the record has no baseline, which tells what has changed.
-    Release 0.9 has recorded the baseline only after all services had started.
-    """
-    updated = {service["ID"] for service in swarm.services if service.get("PreviousSpec")}
-    for service in record.inventory.services:
-        if not record.baseline and service.id in updated:
-            yield Change(f"service {service.name} gets its former settings back", has_data(service))
 
 
 def returning_services(

@@ -133,7 +133,6 @@ class JoinServer:
         app = web.Application(client_max_size=MAX_BODY_BYTES, middlewares=[self._guard])
         app.router.add_get(ROOT_PATH, self._serve_root)
         app.router.add_post(CERTIFICATE_PATH, self._serve_certificate)
-        app.router.add_post(previous_release.DATA_PATH_CERTIFICATE_PATH, self._serve_certificate)
         app.router.add_post(RETURN_PATH, self._serve_return)
         runner = HttpRunner(app, HTTP_LIMITS, shutdown_timeout=1.0)
         await runner.setup()

@@ -11,7 +11,6 @@ from pyswarm.common.types.hosts import HostAnswer, HostsQuery, PathState
 from pyswarm.manager.access.users import callers_view, require_bind, require_caller
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.control.asked_nodes import has_reported
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
@@ -133,10 +132,6 @@ def _host_answer(
         hostname=node.description.hostname,
         state=why_closed(node),
         fits=tuple(fits),
-        keeps_paths=has_reported(node),
-        # A client of release 0.9 takes a swarm without these two answers for one with older managers.
-        keeps_groups=True,
-        keeps_any_spelling=True,
     )
     if answers is None:
         return host

@@ -11,7 +11,6 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.image import is_digest
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import is_hostname, one_line
@@ -271,7 +270,7 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
     Raises InvalidArgument if the data is malformed, has impossible values, or has a state that only managers may
     set.
     """
-    given = previous_release.received_status(_decode(data, TaskStatus, "the status", MAX_STATUS_BYTES))
+    given = _decode(data, TaskStatus, "the status", MAX_STATUS_BYTES)
     if not TaskState.ASSIGNED.rank <= given.state.rank < TaskState.REMOVE.rank:
         raise InvalidArgument(f"an agent cannot observe the state {given.state.value}")
     if given.container_status is not None:

@@ -38,7 +38,7 @@ class Leader:
 async def test_following_a_crash_loop_forgets_old_tasks_but_begins_no_recent_one_again() -> None:
     leader, options = Leader(), pb.LogOptions(stdout=True, follow=True, tail=-1)
     tasks = [pb.LogTask(task_id=f"t{n}", container=f"web.1.t{n}", ended=True) for n in range(MAX_ENDED + 50)]
-    order = pb.LogOrder(options=options, tasks=tasks[:-1])
+    order = pb.LogOrder(options=options, tasks=tasks[:-1], credit_bytes=2**20)
     subscription = Subscription(
         order, engine=FakeEngine(), saved=saved_logs(), notifier=LogNotifier(), clock=VirtualClock()
     )

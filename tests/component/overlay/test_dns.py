@@ -16,19 +16,15 @@ import pytest
 from dnslib import RR, A, DNSRecord
 from prometheus_client import CollectorRegistry
 from support.bad_objects import failing_objects, plant_bug
-from support.virtual_clock import VirtualClock
 
-from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
-from pyswarm.overlay.dns import messages, previous_sockets, redirect_holder
+from pyswarm.overlay.dns import messages, redirect_holder
 from pyswarm.overlay.dns.answers import ClusterNames
-from pyswarm.overlay.dns.handler import MAX_OPEN_EACH, OpenQueries, QueryHandler
-from pyswarm.overlay.dns.holder import WAIT_S
+from pyswarm.overlay.dns.handler import MAX_OPEN_EACH
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import HOLD_S, Resolver
 from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import Server, Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
-from pyswarm.overlay.types.flows import Flow, FlowSearch
 from pyswarm.overlay.types.network import RESOLVER_NAME, LocalNetwork
 
 ADDR = "127.53.53.53"
@@ -387,32 +383,6 @@ async def test_questions_are_answered_after_a_restart_of_the_daemon(bench: Bench
         bench.server = await daemon(bench.server.port)
         by_udp, (by_tcp,) = await asking
         assert len(addrs(by_udp)) == len(addrs(by_tcp)) == 2
-
-
-async def test_the_previous_releases_sockets_are_answered_and_then_closed(
-    bench: Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    searches: list[FlowSearch] = []
-    monkeypatch.setattr(previous_sockets, "delete_flows", searches.append)
-    metrics, clock, holder = DnsMetrics(CollectorRegistry()), VirtualClock(), tmp_path / "names.sock"
-    handler = QueryHandler(bench.resolver, metrics, OpenQueries())
-    await previous_sockets.answer_until_closed(holder, handler, clock)
-    assert not searches, "nothing is done without a holder"
-
-    await bench.server.stop()
-    bench.server = DnsServer(bench.resolver, metrics, ADDR, 0, holder)
-    await bench.server.start()
-    await bench.server.stop()
-    asking = asyncio.gather(bench.ask("web"), bench.ask_tcp("web"))
-    answering = asyncio.create_task(previous_sockets.answer_until_closed(holder, handler, clock))
-    by_udp, (by_tcp,) = await asking
-    assert len(addrs(by_udp)) == len(addrs(by_tcp)) == 2
-
-    await clock.advance(WAIT_S)
-    await answering
-    (search,) = searches
-    for port, is_stale in ((bench.server.port, True), (RESOLVER_SOCKET_PORT, False)):
-        assert search.stale(Flow(socket.IPPROTO_UDP, ADDR, ADDR, routed_to_port=port)) is is_stale
 
 
 class FailingEngine(Upstream):

@@ -219,13 +219,6 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
         ("POST", joining.CERTIFICATE_PATH, joins(""), 403),
         ("POST", joining.CERTIFICATE_PATH, joins(new_join_token(manager.cluster.root_ca_cert)), 403),
         ("POST", joining.CERTIFICATE_PATH, joins(manager.cluster.join_tokens.worker), 200),
-        ("POST", previous_release.DATA_PATH_CERTIFICATE_PATH, joins(""), 403),
-        (
-            "POST",
-            previous_release.DATA_PATH_CERTIFICATE_PATH,
-            joins(new_join_token(manager.cluster.root_ca_cert)),
-            403,
-        ),
         ("POST", joining.RETURN_PATH, returns(member, stranger.key_pem), 403),
         ("POST", joining.RETURN_PATH, returns(stranger, stranger.key_pem), 403),
         ("POST", joining.RETURN_PATH, returns(removed, removed.key_pem), 403),
@@ -233,7 +226,6 @@ async def test_hosts_without_a_valid_certificate_get_one_only_by_a_token_or_thei
         ("POST", joining.RETURN_PATH, returns(member, member.key_pem), 400),
     ]
     paths = {value for name, value in vars(joining).items() if name.endswith("_PATH")}
-    paths.add(previous_release.DATA_PATH_CERTIFICATE_PATH)
     assert {path for _, path, _, _ in tries} == paths, "each path is tried"
     context = client_context([load_pem_x509_certificate(manager.cluster.root_ca_cert)])
     async with aiohttp.ClientSession() as session:

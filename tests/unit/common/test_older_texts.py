@@ -1,33 +1,20 @@
-"""Stored texts without causes get them, and the present release still writes those texts.
+"""Stored texts without causes get them.
 
-Never change a line of the golden file. Stored data has these texts, and hosts of release 0.9 decide by them.
+Never change a line of the golden file. Stored data has these texts.
 """
 
 import json
-from collections.abc import Iterator
 from pathlib import Path
 
-import msgspec
 import pytest
 from msgspec.structs import replace
-from support.repository import ROOT, git
 
-from pyswarm.agent.engine import ContainerInfo
-from pyswarm.agent.engine.errors import NoSuchImage
-from pyswarm.agent.leader.session import decoded
-from pyswarm.agent.tasks import transitions
-from pyswarm.common import older_texts
-from pyswarm.common.backupstores.damage import DamagedFile
-from pyswarm.common.backupstores.requests import StoreRequest
-from pyswarm.common.causes import DecisionCause, ErrorCause, NodeCause, Stage, TaskCause, UpdateCause
+from pyswarm.common.causes import DecisionCause, ErrorCause
 from pyswarm.common.compatibility import old_causes
-from pyswarm.common.errors import causes_of
-from pyswarm.common.nodes.disk_error import disk_error
 from pyswarm.common.services.project_texts import operation_title
-from pyswarm.common.services.task_texts import health_outputs, quoted_health_output
+from pyswarm.common.services.task_texts import health_outputs
 from pyswarm.common.services.update_messages import facts_from_json, message_of
 from pyswarm.common.types import (
-    EPOCH,
     Cluster,
     Node,
     NodeDescription,
@@ -40,21 +27,12 @@ from pyswarm.common.types import (
     UpdateStatus,
     Volume,
 )
-from pyswarm.common.types.notify import GIVEN_UP, Notifications, NotifyTarget
+from pyswarm.common.types.notify import Notifications, NotifyTarget
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.sync_status import SyncStatus
 from pyswarm.common.types.task import MADE_BY_REBALANCE, PastFailure
-from pyswarm.gateway.docker_json import service_views, views
-from pyswarm.manager.tasks.dispatcher import liveness
-from pyswarm.manager.tasks.dispatcher.wire import decode_status
 from pyswarm.manager.tasks.orchestrator import actions as act
-from pyswarm.manager.tasks.scheduler import scheduler
-from pyswarm.manager.tasks.scheduler.filters import no_suitable_node
-from pyswarm.manager.volume_data.operations.stages import words_of
-from pyswarm.manager.volume_data.synchronous.conditions import TASKS_STOPPING
-from pyswarm.proto.errors import role_refusal
-from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden" / "older_texts.json").read_text())
 
@@ -116,80 +94,8 @@ def test_the_texts_that_name_something() -> None:
     assert cluster.notifications.targets[0].has_lost_message
 
 
-# --- what hosts of release 0.9 send without causes
-
-PAUSED_TASK = Task(id="t", status=TaskStatus(state=TaskState.RUNNING, message="paused"))
-
-
-def test_an_agent_adds_the_causes_to_an_assigned_task() -> None:
-    task = decoded(pb.AssignmentChange(kind="task", id="t", object=msgspec.msgpack.encode(PAUSED_TASK)))
-    assert isinstance(task, Task)
-    assert task.status.is_paused
-
-
-def test_the_leader_adds_the_causes_to_a_reported_status() -> None:
-    assert decode_status(msgspec.msgpack.encode(PAUSED_TASK.status), EPOCH).is_paused
-
-
-def test_the_gateway_adds_the_causes_to_the_answers_of_the_leader() -> None:
-    assert service_views.task(PAUSED_TASK, {})["Status"]["Pyswarm"] == {"Causes": ["paused"]}
-    node = Node(id="n", status=NodeStatus(message="left the swarm"))
-    assert views.node(node, {})["Status"]["Pyswarm"] == {"Cause": NodeCause.LEFT}
-    service = Service(id="s", update_status=UpdateStatus(state="rollback_started", message="rollback resumed"))
-    assert service_views.service(service)["UpdateStatus"] == {
-        "State": "rollback_started",
-        "Message": "rollback resumed",
-        "Pyswarm": {"Cause": UpdateCause.RESUMED},
-    }
-
-
-# --- what the present release writes
-
-
-def statuses_of_agents() -> Iterator[TaskStatus]:
-    starting, running = TaskStatus(state=TaskState.STARTING), TaskStatus(state=TaskState.RUNNING)
-    runs = ContainerInfo(id="c", name="web", task_id="t", started=True, running=True)
-    sick, ended = replace(runs, health="unhealthy", complaint="busy"), replace(runs, running=False, exit_code=3)
-    yield transitions.observed(running, replace(runs, paused=True), "web", EPOCH)
-    yield transitions.attached(running, ended, EPOCH)
-    yield transitions.awaiting_port(starting, "80", runs, is_overdue=True)
-    yield transitions.awaiting_health(starting, sick)
-    yield transitions.awaiting_network(starting, "vpn")
-    yield transitions.finished(transitions.disconnected(running, ["back"], EPOCH), ended, EPOCH)
-    yield transitions.exited(running, EPOCH)
-    yield transitions.finished(running, replace(ended, health="unhealthy", oom_killed=True), EPOCH)
-    yield transitions.interrupted(running, ended, "a user stopped it", EPOCH)
-    yield transitions.evicted(running, 2, 1, EPOCH)
-    error = NoSuchImage("app:1", "unauthorized")
-    yield transitions.failed(starting, str(error), EPOCH, *transitions.causes_of_failure(error))
-
-
-def test_the_words_of_an_agents_statuses_say_what_their_causes_say() -> None:
-    for status in statuses_of_agents():
-        assert status.causes
-        assert older_texts.task_causes(status.message, status.err) == status.causes, status
-
-
-def test_the_words_of_the_managers_say_what_their_causes_say() -> None:
-    for text, cause in (
-        *(act.NODE_FITS, act.DEPENDENCY_RECOVERED, act.ENDED, act.not_restarted("it completed")),
-        *(act.SERVICE_STOPPED, act.SERVICE_STARTED, act.VOLUME_ADOPTED),
-        *(scheduler.SIDECAR_UNFIT, scheduler.GROUP_ELSEWHERE),
-    ):
-        assert GOLDEN["decisions"][text] == cause
-    for text, cause in (liveness.SUSPECT_MESSAGE, liveness.SILENT_MESSAGE, liveness.LEFT_MESSAGE):
-        assert GOLDEN["nodes"][text] == cause
-    assert [GOLDEN["steps"][words_of(stage)] for stage in Stage] == list(Stage)
-    assert GOLDEN["synchronous standbys"][TASKS_STOPPING.text] == TASKS_STOPPING.cause
-    assert older_texts.task_causes("", no_suitable_node([])) == (TaskCause.NO_SUITABLE_NODE,)
-    assert older_texts.is_lost_message(GIVEN_UP)
-
-
-def test_the_words_of_nodes_and_of_errors_say_what_their_causes_say() -> None:
-    assert older_texts.node_cause(disk_error("it is full")) is NodeCause.DISK_NOT_WRITABLE
-    assert quoted_health_output("busy") == 'the health check printed "busy"'
-    for error in (role_refusal("worker", "ListNodes"), DamagedFile(StoreRequest("get", "config"), "missing")):
-        assert list(causes_of(error)) == GOLDEN["errors"][str(error)]
+def test_a_stored_status_gets_its_causes() -> None:
+    assert old_causes.of_status(TaskStatus(state=TaskState.RUNNING, message="paused")).is_paused
 
 
 @pytest.mark.parametrize(("state", "message", "facts"), GOLDEN["updates"])
@@ -197,15 +103,6 @@ def test_the_facts_of_an_update_give_its_former_message(
     state: str, message: str, facts: dict[str, object]
 ) -> None:
     assert message_of(state, facts_from_json(facts)) == message
-
-
-def test_the_source_still_has_the_words_that_no_test_here_can_make() -> None:
-    names = git("ls-files", "agent", "common", "gateway", "manager", "proto").split()
-    paths = (ROOT / name for name in names if name.endswith(".py") and name != "common/older_texts.py")
-    source = "".join(path.read_text() for path in paths)
-    # No feature is refused because of a worker's release, so nothing has this text.
-    needed = set(GOLDEN["words that the source must keep"]) - {"needs a newer release of pyswarm on every node"}
-    assert [words for words in needed if words not in source] == []
 
 
 def test_the_keywords_of_the_api_stay() -> None:

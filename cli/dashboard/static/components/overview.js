@@ -31,8 +31,7 @@ const STACK_COLUMNS = [
 ];
 
 function NoStacks() {
-  const { Standings, Summary } = status.use().data;
-  if (!Standings) return html`<${Empty} title="The managers report no states yet">Upgrade them, or open the <a href=${href("/stacks")}>stacks</a>.<//>`;
+  const { Summary } = status.use().data;
   if (Summary.Services.Total) return html`<${Empty} title="No stacks">None of the <a href=${href("/services")}>services</a> belongs to a stack.<//>`;
   return html`<${Empty} title="No services yet" command="pyswarm compose up">Deploy a Compose file from its directory.<//>`;
 }

@@ -35,7 +35,7 @@ export function Nodes() {
 function DrainEffects({ result: { data, error } }) {
   if (!data && !error) return html`<p class="muted" role="status">Checking which services would stay down…</p>`;
   const services = data?.[0].Services;
-  if (error || services.some((service) => !service.IfDrained)) {
+  if (error) {
     return html`<p class="notice warning">The managers cannot tell which services would stay down. A service with data on this node does.</p>`;
   }
   const [down, fewer] = ["down", "fewer-tasks"].map((effect) => services.filter((service) => service.IfDrained === effect).map((service) => service.Name).join(", "));

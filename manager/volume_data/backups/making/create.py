@@ -73,9 +73,6 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     is_scheduled: bool
     #: The volume's survey. It is set only if the limits of the default schedule apply.
     survey: Survey | None = None
-    #: Always set, for a leader of release 0.9 that continues the backup. That leader would otherwise expect the
-    #: node to answer with the snapshot alone.
-    reports_pause: bool = False
     others: tuple["_Data", ...] = ()
     #: Only for the members of a set: the volume's survey, and the ID of the backup that has its fingerprint.
     member_survey: Survey | None = None
@@ -225,7 +222,6 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
         store_name=volume.settings.backup_to,
         max_pause_s=max_pause_s,
         is_scheduled=True,
-        reports_pause=True,
     )
 
 
@@ -280,7 +276,6 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
             volume=data.spec.name,
             grant=access(data),
             max_pause_s=max_pause_s,
-            reports_pause=True,
             mount_point=mount_points.get(data.spec.name, ""),
             inner_disks=inner_disks.get(data.spec.name, ()),
             max_size_bytes=data.max_size_bytes,

@@ -9,7 +9,6 @@ from support.etcd_lab import free_port
 from support.mesh_plans import desired, endpoint, state
 from support.store import local_store
 
-from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
@@ -90,12 +89,6 @@ async def test_a_host_of_an_older_release_is_refused(swarm: Swarm, monkeypatch: 
     with pytest.raises(FailedPrecondition, match=r"^h2 runs pyswarm 0\.9: upgrade it to 0\.10 first.*a8691a2c"):
         await swarm.join("")
     assert swarm.hostnames() == set()
-
-
-async def test_a_host_of_the_previous_release_joins(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join_client, "SCHEMA", previous_release.FORMAT)
-    monkeypatch.setattr(join_client, "CERTIFICATE_PATH", previous_release.DATA_PATH_CERTIFICATE_PATH)
-    assert (await swarm.join(DATA_PATH)).data_path_addr == DATA_PATH
 
 
 async def test_an_address_of_another_node_or_of_no_host_is_refused(swarm: Swarm) -> None:

@@ -156,7 +156,10 @@ def test_an_undo_lists_an_update_although_release_0_9_has_taken_no_baseline() ->
     assert check_of_undo(site).changes == [("service db gets its former settings back", True)]
     take_over(site.machines)
     update_image(site, "shards")
-    assert check_of_undo(site).changes == [("service shards gets its former image back", True)]
+    assert check_of_undo(site).changes == [
+        ("service db gets its former settings back", True),
+        ("service shards gets its former image back", True),
+    ]
 
 
 def test_no_takeover_and_no_undo_goes_on_with_engines_that_would_not_start_in_swarm_mode() -> None:

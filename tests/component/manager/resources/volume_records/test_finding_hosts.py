@@ -38,7 +38,6 @@ async def test_each_node_says_what_it_has_or_why_it_cannot(tmp_path: Path) -> No
     one, two, silent = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
     assert (one.hostname, one.state, one.fits, two.fits) == ("h1", "", (True, False), (True, True))
     assert [state.value for state in two.paths] == ["data", "empty", "data", "missing"]
-    assert (two.keeps_groups, two.keeps_any_spelling) == (True, True), "a client of 0.9 reads them"
     assert (silent.paths, bool(silent.state), bool(silent.error)) == ((), True, True)
 
 
