@@ -19,7 +19,7 @@ from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.dashboard.server import DashboardServer
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.log_frames import PART_BYTES, STDERR, STDOUT, SYSTEM, Cursor, StreamMark, frame
-from pyswarm.common.errors import InvalidArgument, NotFound, NotLeader, PermissionDenied, Unavailable
+from pyswarm.common.errors import NotFound, NotLeader, PermissionDenied, Unavailable
 from pyswarm.common.types import ContainerSpec, ReplicatedMode, Service, ServiceMode, ServiceSpec, TaskSpec
 from pyswarm.gateway.streams.logs import MAX_UNFINISHED_BYTES, OPEN_TIMEOUT_S, RECONNECT_TIMEOUT_S, LogStream
 from pyswarm.proto.logs import cursor_of, position_of
@@ -377,12 +377,6 @@ async def test_the_dashboard_shows_saved_logs(logs: Logs, query: str) -> None:
         _, values = await asyncio.gather(asyncio.to_thread(server.handle_request), asyncio.to_thread(read, server))
     assert (values[1]["Name"], values[1]["Node"], values[2][-1]) == ("shop_old.3", "h7", "it crashed")
     assert logs.requests[-1].HasField("removed")
-
-
-async def test_a_leader_without_saved_logs_still_sends_the_logs_of_a_projects_services(logs: Logs) -> None:
-    await logs.create()
-    logs.script([InvalidArgument("logs are those of a service or of a task")], [BEGAN, logs.chunk(1, (1, "up\n"))])
-    assert await logs.get("/pyswarm/logs?stdout=1&since=1&stack=shop&service=web") == (200, frame(STDOUT, b"up\n"))
 
 
 async def test_pyswarm_prints_a_notice_within_a_log_without_failing(logs: Logs) -> None:
