@@ -15,7 +15,7 @@ from support.sized_volumes import volume_store
 
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.pauses import EnginePauses
-from pyswarm.agent.volumes.backups.checks import BackupChecks
+from pyswarm.agent.volumes.backups.checks import CheckJobs
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
 from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Jobs
@@ -51,7 +51,7 @@ class Host:
         repositories = Repositories(disk, lambda: identity, lambda _name: (), clock)
         self.jobs = Jobs(clock, lambda: identity)
         self.sources = BackupSources(volumes, pauses, clock)
-        BackupChecks(self.sources, repositories).register(self.jobs)
+        CheckJobs(self.sources, repositories).register(self.jobs)
         BackupJobs(volumes, self.sources, repositories, lambda: identity).register(self.jobs)
 
     @property
