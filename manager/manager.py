@@ -468,7 +468,8 @@ class Manager:
 
     def _role_of(self, node_id: str) -> str | None:
         node = self._store.view.nodes.get(node_id)
-        if node is None:
-            # The store of a new manager does not even have its own node yet.
-            return self._identity.role if node_id == self._identity.node_id else None
-        return node.spec.role.value
+        stored = None if node is None else node.spec.role.value
+        if node_id != self._identity.node_id or stored == "manager":
+            return stored
+        # The store of a new manager has not caught up with its own node's joining or promotion yet.
+        return stored if stored and self._membership.counted_in else self._identity.role

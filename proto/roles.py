@@ -173,7 +173,7 @@ class RoleInterceptor(_Interceptor):
             raise PermissionDenied("the certificate is of another swarm")
         self._guard(method, metadata)
         self._require_member(peer)
-        known_as = self._role_of(peer.node_id)
+        known_as = self._known_role(peer)
         for role in (peer.role, known_as or peer.role):
             if role not in ROLES.get(method, frozenset()):
                 raise role_refusal(role, method.rpartition("/")[2])
@@ -184,6 +184,17 @@ class RoleInterceptor(_Interceptor):
                 f"{_UNKNOWN_CALLER} {peer.node_id} to be a member until it has heard from a leader",
                 ErrorCause.UNKNOWN_CALLER,
             )
+
+    def _known_role(self, peer: PeerIdentity) -> str | None:
+        """Returns the caller's role in this manager's store, or None if the store cannot tell.
+
+        A manager that replays its log passes through the time before its own promotion and those of other
+        managers. It then trusts only its own host's certificate.
+        """
+        progress, stored = self._progress, self._role_of(peer.node_id)
+        if progress is None or progress.has_replayed or stored != "worker":
+            return stored
+        return peer.role if peer.node_id == progress.node_id else None
 
     def _may_be_removed(self, method: str, peer: PeerIdentity) -> bool:
         """Returns whether a call must be refused for now, because this manager's copy of the swarm's state may be

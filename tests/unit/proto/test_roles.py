@@ -104,3 +104,17 @@ def test_a_manager_that_may_have_missed_a_removal_serves_only_its_own_host(
         is_served = method.split("/")[1].rpartition(".")[2] in served
         with nullcontext() if is_served else pytest.raises(Unavailable, match="until it has heard from a leader"):
             interceptor.check(method, PeerIdentity("m2", "manager", "c1"), {})
+
+
+def test_a_manager_that_replays_the_time_before_a_promotion_calls_no_manager_a_worker() -> None:
+    progress = SimpleNamespace(node_id="m1", has_replayed=False, hears_leader=True)
+    interceptor = RoleInterceptor("c1", lambda _node_id: False, lambda _node_id: "worker", progress=progress)
+    method, own_host = "/pyswarm.v1.Control/CreateService", PeerIdentity("m1", "manager", "c1")
+    interceptor.check(method, own_host, {})
+    with pytest.raises(Unavailable, match="does not know node m2"):
+        interceptor.check(method, PeerIdentity("m2", "manager", "c1"), {})
+    with pytest.raises(PermissionDenied, match="worker"):
+        interceptor.check(method, PeerIdentity("w1", "worker", "c1"), {})
+    progress.has_replayed = True
+    with pytest.raises(PermissionDenied, match="worker"):
+        interceptor.check(method, own_host, {})
