@@ -201,6 +201,9 @@ _STACK = {
     ),
     "history": LazyCommand("commands.compose.stack_twins", "history", "List the stack's last deployments"),
     "ls": LazyCommand("commands.stack.commands", "ls", "List stacks", "list"),
+    "promote": LazyCommand(
+        "commands.compose.stack_twins", "promote", "Give the version of the canaries to all replicas"
+    ),
     "ps": LazyCommand("commands.stack.commands", "ps", "List the tasks in the stack"),
     "restore": LazyCommand(
         "commands.compose.stack_twins", "restore", "Put backups in place of all data of the stack"

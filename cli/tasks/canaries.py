@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.parsing.typed_command import project_command, typed_stack
+from pyswarm.cli.shared.messages import add_advice, advise
 from pyswarm.common.causes import UpdateCause
-from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.services.canaries import awaiting_text, promote_command, rollback_command
 
 if TYPE_CHECKING:
@@ -35,9 +35,16 @@ def wait_text(service: Service) -> str:
     return awaiting_text(len(canary_slots(service)))
 
 
-def service_advice(name: str) -> list[str]:
-    """Returns the lines that name the two commands which end the wait of a service."""
-    return [f"To update the other replicas: {promote_command(name)}", f"To go back: {rollback_command(name)}"]
+def advise_on_canaries(service_name: str) -> None:
+    """Has the running command end with the two commands that end the wait of a service.
+
+    The deployment of a stack names the stack's commands, because the rollback of one service would leave the
+    stack's other services on the rejected release.
+    """
+    if stack := typed_stack():
+        advise(*_project_choices(stack))
+    else:
+        add_advice(*_choices(promote_command(service_name), rollback_command(service_name)))
 
 
 def project_advice(project: str, services: Iterable[Service]) -> list[str]:
@@ -47,11 +54,12 @@ def project_advice(project: str, services: Iterable[Service]) -> list[str]:
     waiting = {service["Spec"]["Name"]: wait_text(service) for service in services if awaits_promotion(service)}
     if not waiting:
         return []
-    promote = command_line("pyswarm compose", option("-p", project), "promote")
-    if typed_stack():
-        promote = " && ".join(map(promote_command, sorted(waiting)))
-    return [
-        *(f"{name}: {text}" for name, text in sorted(waiting.items())),
-        f"To update the other replicas: {promote}",
-        f"To go back: {project_command(project, 'rollback')}",
-    ]
+    return [*(f"{name}: {text}" for name, text in sorted(waiting.items())), *_project_choices(project)]
+
+
+def _project_choices(project: str) -> list[str]:
+    return _choices(project_command(project, "promote"), project_command(project, "rollback"))
+
+
+def _choices(promote: str, rollback: str) -> list[str]:
+    return [f"To update the other replicas: {promote}", f"To go back: {rollback}"]

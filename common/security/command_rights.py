@@ -50,7 +50,7 @@ ROLES = {
             *("compose start", "compose stop", "compose up", "config update", "domain release", "domain renew"),
             *("operation cancel", "secret update", "service rm", "service rollback", "service scale"),
             *("service update", "volume backup", "volume failover", "volume restore", "volume restore-unsent"),
-            *("network update", "volume update", "compose promote", "service promote"),
+            *("network update", "volume update", "compose promote", "service promote", "stack promote"),
         ),
         "operator",
     ),

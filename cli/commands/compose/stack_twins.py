@@ -10,6 +10,7 @@ from pyswarm.cli.commands.compose import data as compose_data
 from pyswarm.cli.commands.compose import drill as compose_drill
 from pyswarm.cli.commands.compose import history as compose_history
 from pyswarm.cli.commands.compose import update as compose_update
+from pyswarm.cli.commands.compose.lifecycle import promote as compose_promote
 from pyswarm.cli.parsing.base import command
 from pyswarm.cli.parsing.typed_command import STACK_KEY
 
@@ -32,6 +33,7 @@ def _twin(original: click.Command, example: str) -> click.Command:
 
 
 history = _twin(compose_history.history, "pyswarm stack history app\npyswarm stack history --format json app")
+promote = _twin(compose_promote.promote, "pyswarm stack promote app\npyswarm stack promote app web")
 rollback = _twin(compose_history.rollback, "pyswarm stack rollback app\npyswarm stack rollback --data app 12")
 backup = _twin(compose_data.backup, "pyswarm stack backup app\npyswarm stack backup --to offsite app")
 restore = _twin(compose_data.restore, "pyswarm stack restore app\npyswarm stack restore --at 2026-05-01T12:00 app")

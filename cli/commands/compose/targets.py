@@ -12,6 +12,7 @@ from pyswarm.cli.commands.compose.project import project_if_any, project_name
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
+from pyswarm.cli.parsing.typed_command import typed_stack
 from pyswarm.cli.shared.errors import CliError
 
 if TYPE_CHECKING:
@@ -59,17 +60,17 @@ def targets(
     without its files.
 
     The temporary services that ``compose run`` has made of the selected services are included only with
-    ``one_offs``. Raises CliError, for example if ``compose up`` did not make the stack, or if a key names no known
-    service.
+    ``one_offs``. Raises CliError, for example if a Compose command names a stack that ``compose up`` did not
+    make, or if a key names no known service.
     """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
-    files = project_if_any(keys)
+    files = None if typed_stack() else project_if_any(keys)
     project = project_name() if files is None else files.name
     snapshot = take_snapshot(client, project)
-    if is_foreign(snapshot.services):
+    if not typed_stack() and is_foreign(snapshot.services):
         raise CliError(f"the stack {project} was not made by 'compose up': use 'pyswarm stack' and 'service'")
     run_of = {name: service["Spec"]["Labels"].get(ONE_OFF_LABEL) for name, service in snapshot.services.items()}
     selected = {service_name(project, key): key for key in keys or (files.model["services"] if files else ())}

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.messages import add_advice
-from pyswarm.cli.tasks.canaries import awaits_promotion, service_advice, wait_text
+from pyswarm.cli.tasks.canaries import advise_on_canaries, awaits_promotion, wait_text
 from pyswarm.cli.tasks.progress.tasks import Lines
 from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
 from pyswarm.cli.tasks.states import has_failed, name_of, one_line
@@ -95,7 +94,7 @@ class UpdateOutcome:
             raise CliError(f"the canaries await promotion, but {self._failing}{self._reason(UpdateFacts())}")
         lines.set("verify", wait_text(service))
         warn_of_unplaced(self._client.listed("tasks", {"service": [self._service_id]}))
-        add_advice(*service_advice(service["Spec"]["Name"]))
+        advise_on_canaries(service["Spec"]["Name"])
 
     def _explained(self, message: str, facts: UpdateFacts) -> str:
         """Returns the manager's ``message`` with the failed task's error, before its note on what stays."""

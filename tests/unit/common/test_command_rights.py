@@ -59,6 +59,7 @@ CALLS = {
     "service update": calls.UPDATE_SERVICE,
     "stack backup": calls.BACKUP_PROJECT,
     "stack drill": calls.DRILL_PROJECT,
+    "stack promote": calls.PROMOTE_SERVICE,
     "stack restore": calls.RESTORE_PROJECT,
     "stack rollback": calls.ROLLBACK_PROJECT,
     "stack update": calls.CREATE_DEPLOYMENT,

@@ -1,4 +1,4 @@
-"""The command ``pyswarm compose promote``, which gives the version of a project's canaries to all replicas."""
+"""``pyswarm compose promote`` and ``pyswarm stack promote``, which give the canaries' version to all replicas."""
 
 import click
 
@@ -9,6 +9,7 @@ from pyswarm.cli.deploy.current.snapshot import poll_snapshot
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.typed_command import project_noun, typed_group
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.output import emit
@@ -23,12 +24,12 @@ from pyswarm.common.text import abridged
 @pass_client
 def promote(client: Client, services: tuple[str, ...], detach: bool) -> None:
     """Give the version of the canaries to all replicas."""
-    found = targets(client, services, orphans=True)
-    with project_lock(client, found.project, "compose promote"):
+    found, noun = targets(client, services, orphans=True), project_noun()
+    with project_lock(client, found.project, f"{typed_group()} promote"):
         before = poll_snapshot(client, found.project)
         names = [name for name in found.names if name in before.services and has_canaries(before.services[name])]
         if not names:
-            which = abridged(services) if services else f"project {found.project}"
+            which = abridged(services) if services else f"{noun} {found.project}"
             raise CliError(f"there are no canaries to promote in {which}")
         # The services of one release are promoted together or not at all.
         for name in names:
@@ -43,4 +44,6 @@ def promote(client: Client, services: tuple[str, ...], detach: bool) -> None:
                 client.post(f"/pyswarm/services/{before.services[name]['ID']}/promote")
         if not detach:
             wait_until_up(client, found.project, names, before, is_changed=True)
-    conclude(f"Project {found.project} {'is deployed' if detach else 'is up'}: promoted {abridged(names)}")
+    conclude(
+        f"{noun.capitalize()} {found.project} is {'deployed' if detach else 'up'}: promoted {abridged(names)}"
+    )

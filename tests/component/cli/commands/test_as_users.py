@@ -60,7 +60,7 @@ compose run -d web true; compose wait absent; compose backup; compose drill --dr
 compose up --wait-timeout 5; compose pull; compose restart db; compose kill db; compose stop db; compose start db
 compose history; compose rollback; compose update 0
 compose rm -f; stack config -c compose.yaml; stack ls; stack ps app; stack services app
-stack history app; stack rollback app; compose promote; service promote app_web
+stack history app; stack rollback app; compose promote; stack promote app; service promote app_web
 stack diff -c compose.yaml app; stack backup app; stack drill --dry-run app
 stack restore -f app; stack update app 0
 stack deploy -d -c compose.yaml app; compose down -v; compose down; stack rm app

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -95,14 +96,34 @@ async def test_only_an_operator_of_the_stack_promotes_and_the_trail_says_who(swa
     assert [line for line in trail.splitlines() if "service promote" in line and "ann" in line]
 
 
-async def test_a_stack_file_asks_for_canaries_by_the_label(swarm: ComposeSwarm) -> None:
-    deploy = {"replicas": 2, "update_config": {"monitor": "10ms"}, "labels": {"pyswarm.update.canary": "1"}}
-    for image in ("api:1", "api:2"):
-        swarm.write({"api": {"image": image, "deploy": deploy}})
+async def test_the_commands_that_a_stacks_deployment_names_act_on_the_whole_release(swarm: ComposeSwarm) -> None:
+    quick = {"update_config": {"monitor": "10ms"}, "rollback_config": {"monitor": "10ms"}}
+    with_canary = {**quick, "replicas": 2, "labels": {"pyswarm.update.canary": "1"}}
+
+    async def deploy(image: str) -> str:
+        services = {"api": with_canary, "front": with_canary, "worker": quick}
+        swarm.write({name: {"image": image, "deploy": section} for name, section in services.items()})
         options = ("--detach=false", "--resolve-image=never", "--compose-file=compose.yaml")
-        said = await swarm.pyswarm("stack", "deploy", *options, "shop")
-    assert "pyswarm service promote shop_api\n" in said
-    assert images(swarm)[:2] == ["api:1", "api:2"]
+        return await swarm.pyswarm("stack", "deploy", *options, "shop")
+
+    def releases() -> list[str]:
+        return [image for image in images(swarm) if image.startswith("shop:")]
+
+    await deploy("shop:1")
+    said = await deploy("shop:2")
+    assert releases() == ["shop:1"] * 2 + ["shop:2"] * 3
+    assert re.findall("^To .*", said, re.MULTILINE) == [
+        "To update the other replicas: pyswarm stack promote shop",
+        "To go back: pyswarm stack rollback shop",
+    ]
+    await swarm.pyswarm("stack", "rollback", "shop")
+    assert releases() == ["shop:1"] * 5
+    await deploy("shop:3")
+    assert "Stack shop is up: promoted shop_api\n" in await swarm.pyswarm("stack", "promote", "shop", "api")
+    assert releases() == ["shop:1"] + ["shop:3"] * 4
+    await swarm.pyswarm("stack", "promote", "shop")
+    assert releases() == ["shop:3"] * 5
+    assert "no canaries to promote in stack shop" in await swarm.pyswarm("stack", "promote", "shop", code=1)
 
 
 async def test_a_port_that_canaries_would_reserve_is_refused_before_any_change(swarm: ComposeSwarm) -> None:
