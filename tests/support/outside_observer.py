@@ -31,9 +31,14 @@ class OutsideObserver:
         self.longest_silence_s = max([self.longest_silence_s, *(now_s - s for s in self._silent_since_s.values())])
         return self._overdue(now_s)
 
-    def forget_silences(self) -> None:
-        """Counts the silence of each service anew."""
-        self._silent_since_s.clear()
+    def forget_silence(self, name: str) -> None:
+        """Counts a service's silence anew."""
+        self._silent_since_s.pop(name, None)
+
+    def shorten_silences(self, duration_s: float, now_s: float) -> None:
+        """Forgets up to ``duration_s`` of each service's silence."""
+        for name, since_s in self._silent_since_s.items():
+            self._silent_since_s[name] = min(since_s + duration_s, now_s)
 
     def heard(self, errors: Sequence[str], now_s: float) -> None:
         """Notes a verdict, by the titles of its errors. The swarm is called healthy if there are none."""

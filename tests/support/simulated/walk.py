@@ -23,9 +23,6 @@ from support.simulated.world import simulated_swarm
 
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 _DATABASE_STOP_S = 3.0
-#: After these steps the status counts anew for how long a service has been down. Either the store no longer says
-#: that, or the step has stopped the project, perhaps too briefly for the observer to see.
-_STEPS_THAT_END_SILENCES = ("restore_swarm", "set_clock_behind", "correct_clock", "roll_back_data")
 
 
 class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps):
@@ -51,8 +48,6 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         """
         self._rng = random.Random(seed)
         self.log.append(f"--- {step} at {self.world.loop.time():.0f} s")
-        if step in _STEPS_THAT_END_SILENCES:
-            self._observer.forget_silences()
         try:
             getattr(self, step)()
         except Impossible:
