@@ -1,4 +1,4 @@
-"""Some damaged inputs for each parser; ``make fuzz`` runs a million."""
+"""Each parser takes a damaged input, or refuses it with its declared error."""
 
 import pytest
 from fuzz.checks import findings, tried
@@ -18,10 +18,20 @@ def test_good_inputs_are_taken(name: str) -> None:
         target.run(data)
 
 
+def check_damaged_inputs(name: str, seed: int) -> None:
+    found = list(findings(name, seed, numbers=range(60 * TARGETS[name].share)))
+    assert not found, f"{name}: {found[0].what}\n{found[0].trace}\n{found[0].data[:2000]!r}"
+
+
 @pytest.mark.parametrize("name", TARGETS)
 def test_damaged_inputs_are_refused_or_taken(name: str) -> None:
-    found = list(findings(name, seed=1, numbers=range(60 * TARGETS[name].share)))
-    assert not found, f"{found[0].what}\n{found[0].trace}\n{found[0].data[:2000]!r}"
+    check_damaged_inputs(name, seed=1)
+
+
+@pytest.mark.seeds(new_for_s=480)
+def test_new_damaged_inputs_are_refused_or_taken(seed: int) -> None:
+    for name in TARGETS:
+        check_damaged_inputs(name, seed)
 
 
 @pytest.mark.parametrize("name", ["entry", "snapshot"])
