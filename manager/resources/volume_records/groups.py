@@ -21,6 +21,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.services.colocation import find_group, follows, follows_by_name
+from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.services.sidecars import owner_name, same_stack
 from pyswarm.common.services.traefik_links import proxy_links
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
@@ -113,22 +114,24 @@ def _slots_of(service: Service) -> list[Slot]:
     return [Slot(service.id, number) for number in range(1, max(slot_count(service), 1) + 1)]
 
 
-def next_task(service: Service, slot: int, node_id: str = "") -> Task:
+def next_task(service: Service, slot: int, node_id: str = "", version: ServiceVersion | None = None) -> Task:
     """Returns a stand-in for the task that the service's replica with the number ``slot`` would get now, with the
-    fields on which its placement depends.
+    fields on which its placement depends. The task has the service's newest version, unless another ``version`` is
+    given.
     """
+    version = version or versions_of(service).newest
     return Task(
         id=f"{service.id}.{slot}",
         service_id=service.id,
         service_name=service.spec.name,
-        service_labels=service.spec.labels,
+        service_labels=version.spec.labels,
         slot=slot,
         node_id=node_id,
-        spec=service.spec.task_template,
-        ports=service.endpoint.ports,
-        mesh_network_id=service.endpoint.mesh_network_id,
-        image_key=service.spec.pyswarm.image_key,
-        build_architecture=service.spec.pyswarm.build_architecture,
+        spec=version.template,
+        ports=version.endpoint.ports,
+        mesh_network_id=version.endpoint.mesh_network_id,
+        image_key=version.spec.pyswarm.image_key,
+        build_architecture=version.spec.pyswarm.build_architecture,
         paths=service.paths,
     )
 

@@ -4,13 +4,14 @@ A group is a set of slots (replicas of services) that must be on one node, for e
 (``manager.resources.volume_records.groups``).
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack
 
 from msgspec.structs import replace
 
 from pyswarm.common.nodes.engine_support import ignores_memory_limit
+from pyswarm.common.services.service_versions import is_canary, versions_of
 from pyswarm.common.types import Node, Service, Task
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.resources.volume_records.groups import Group, next_task, slot_count
@@ -36,14 +37,18 @@ class GroupFilters:
         self._cluster = cluster
         self._slots = frozenset(group.slots)
         wanted = [(task, requirements_of(task)) for task in wanted_tasks(group)]
-        running = {task.service_id: requirements for task, requirements in wanted}
+        # The requirements of each version that a service runs in the group.
+        running = defaultdict[str, dict[bool, TaskRequirements]](dict)
+        for task, requirements in wanted:
+            running[task.service_id][is_canary(group.services[task.service_id], task.slot)] = requirements
         self._owners: dict[Filter, Service] = {}
         for service in sorted(group.services.values(), key=lambda service: service.spec.name):
-            own = running.get(service.id) or replace(
-                requirements_of(next_task(service, 1)), host_ports=(), max_replicas=0
-            )
-            own = replace(own, nano_cpus=0, memory_bytes=0, generic=(), new_volumes=())
-            self._owners |= dict.fromkeys(NodeFilters(own, policy).in_order, service)
+            versions = list(running[service.id].values()) or [
+                replace(requirements_of(next_task(service, 1)), host_ports=(), max_replicas=0)
+            ]
+            for requirements in versions:
+                own = replace(requirements, nano_cpus=0, memory_bytes=0, generic=(), new_volumes=())
+                self._owners |= dict.fromkeys(NodeFilters(own, policy).in_order, service)
         jobs = [needs for task, needs in wanted if _runs_first(group.services[task.service_id])]
         lasting = [needs for task, needs in wanted if not _runs_first(group.services[task.service_id])]
         self.in_order = (*self._owners, *NodeFilters(_total(lasting, jobs), policy).in_order)
@@ -73,7 +78,11 @@ def wanted_tasks(group: Group) -> list[Task]:
     were scaled away.
     """
     slots = ((group.services[service_id], number) for service_id, number in group.slots)
-    return [next_task(service, number) for service, number in slots if number <= slot_count(service)]
+    return [
+        next_task(service, number, version=versions_of(service).for_slot(number))
+        for service, number in slots
+        if number <= slot_count(service)
+    ]
 
 
 def ignores_memory_limits(group: Group, node: Node) -> bool:

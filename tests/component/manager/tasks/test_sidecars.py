@@ -29,7 +29,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.operation import OperationState
-from pyswarm.common.types.service import GlobalService, ReplicatedJob
+from pyswarm.common.types.service import CANARY_LABEL, GlobalService, ReplicatedJob
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.tasks.orchestrator.actions import SCALED_DOWN
@@ -117,6 +117,19 @@ async def test_sidecars_follow_an_update_and_a_rollback_whatever_their_restart_p
     await hosts.clock.advance(30)
     assert len(pairs(hosts)) == 3
     assert {task.id for task in first}.isdisjoint(task.id for task in wanted(hosts, "p_app"))
+
+
+async def test_a_canary_that_finds_no_node_does_not_hold_up_the_stable_replicas(hosts: Hosts) -> None:
+    def sidecar(gib: int) -> ServiceSpec:
+        spec = member("p_app", "p_vpn", gib=gib, replicas=3)
+        return replace(spec, labels=spec.labels | {CANARY_LABEL: "1"})
+
+    await up(hosts, member("p_vpn", replicas=3), sidecar(gib=0), sidecar(gib=9))
+    node_id = wanted(hosts, "p_vpn")[2].node_id
+    await hosts.agents.set_availability(node_id, NodeAvailability.DRAIN)
+    await hosts.clock.advance(30)
+    moved = [task for name in ("p_vpn", "p_app") for task in wanted(hosts, name) if task.slot == 3]
+    assert [(task.status.state, task.node_id != node_id) for task in moved] == [(TaskState.RUNNING, True)] * 2
 
 
 async def test_an_update_of_the_sidecar_leaves_the_owner_even_on_a_full_node(hosts: Hosts) -> None:
