@@ -40,7 +40,7 @@ log = get_logger("agent")
 
 RETRY_FIRST_S = 0.2
 RETRY_MAX_S = 10.0
-#: How long the managers have to take an unhealthy task out of load balancing and tell it to end, before the agent
+#: How long the managers have to take a failing task out of load balancing and tell it to end, before the agent
 #: stops the task by itself.
 DEFER_S = 10.0
 #: How long the engine has to report the end of a task's process, before the agent reports it without the reason.
@@ -134,7 +134,7 @@ class TaskManager(TaskDriver):
             dropped=self._dropped,
             removed=self._steps.is_removed,
             started=seen is not None and seen.running,
-            unhealthy=self.record.status.unhealthy
+            is_out_of_service=self.record.status.is_out_of_service
             or (seen is not None and seen.running and seen.health == UNHEALTHY),
             exited=transitions.has_exited(self.record.status),
             pruned=self._steps.is_pruned,
@@ -166,7 +166,7 @@ class TaskManager(TaskDriver):
         self.set_status(self.record.status)
 
     async def _defer(self) -> None:
-        """Gives the managers time to end an unhealthy task: waits until the task changes, or ``DEFER_S`` have
+        """Gives the managers time to end a failing task: waits until the task changes, or ``DEFER_S`` have
         passed since the first call.
         """
         now_s = self._context.clock.monotonic()

@@ -121,7 +121,7 @@ class ContainerObserver:
         """Returns the status of a starting task whose container runs: a status that says which port or health
         check is awaited, or else the ``observed`` status.
         """
-        if observed.unhealthy:
+        if observed.is_out_of_service:
             return observed
         if observed.state is TaskState.STARTING:
             explains_wait = self._task.may_start_slowly and not container.paused

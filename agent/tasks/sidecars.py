@@ -45,7 +45,7 @@ def network_state(
     not waited for, because it may be a sidecar that listens on them.
     """
     is_unwanted = situation.allowed and must_end(situation.desired, dropped=situation.dropped)
-    if situation.state.ended or situation.unhealthy or situation.evicted or is_unwanted:
+    if situation.state.ended or situation.is_out_of_service or situation.evicted or is_unwanted:
         return NetworkState.ENDING
     is_up = container is not None and container.running and container.health not in (STARTING, UNHEALTHY)
     return NetworkState.UP if is_up or is_wait_over else NetworkState.PENDING

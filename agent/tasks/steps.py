@@ -224,8 +224,8 @@ class ContainerSteps:
         if container is not None and container.started and not container.running:
             self._driver.set_status(await self._observer.status_of(container))
             return
-        # An unhealthy task has failed, even if the managers told it to end.
-        unwanted = self._driver.must_end and not self._status.unhealthy
+        # A task that is out of service has failed, even if the managers told it to end.
+        unwanted = self._driver.must_end and not self._status.is_out_of_service
         if container is not None:
             if self._driver.given_up:
                 # During its grace period the container must not answer for an address that may belong to another

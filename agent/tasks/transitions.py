@@ -11,15 +11,15 @@ STARTING and RUNNING, and then one of the final states. The rules for such a tas
 - A container with a health check counts as RUNNING once it has been healthy, which an early check
   (``early_checks.py``) may find before the engine does.
 - A task that may start slowly does not count as unhealthy while it is STARTING, for up to ``SLOW_START_S``.
-- A task that becomes unhealthy or loses a network is stopped. If it was RUNNING, it stays marked as unhealthy, and
-  the managers first get time to take it out of load balancing.
-- A RUNNING task whose process has ended without a word from the engine is marked as unhealthy too, so that it gets
-  no traffic. It ends once the engine has said how the process ended.
+- A task that becomes unhealthy or loses a network is stopped. If it was RUNNING, it is marked as out of service,
+  and the managers first get time to take it out of load balancing.
+- A RUNNING task whose process has ended without a word from the engine is out of service too, so that it gets no
+  traffic. It ends once the engine has said how the process ended.
 - A container that is removed or loses a network before its start, as by a prune, is created again.
 - A task that is found above its disk limit is stopped at once and fails, and its container is removed.
 - A task is COMPLETE only if its container exited by itself with code 0. It is SHUTDOWN if it ends because it was
-  told to, unless it was marked as unhealthy. An error that ends it makes it REJECTED before STARTING, and FAILED
-  from then on.
+  told to, unless it was out of service. An error that ends it makes it REJECTED before STARTING, and FAILED from
+  then on.
 - Unless the task was stopped for its disk usage, its container is kept until the managers remove the task or mark
   it for removal.
 """
@@ -88,9 +88,9 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     - ``dropped``: the managers no longer assign the task to this node.
     - ``removed``: the agent has removed the task's container.
     - ``started``: the container was running when it was last seen.
-    - ``unhealthy``: the container was found unhealthy, or was disconnected from a network.
+    - ``is_out_of_service``: the container was found unhealthy, or was disconnected from a network.
     - ``exited``: the container's process has ended, and the engine has not reported that.
-    - ``overdue``: the time is over in which the managers could end the unhealthy task, or the engine could report.
+    - ``overdue``: the time is over in which the managers could end such a task, or the engine could report.
     - ``pruned``: the container has to be created again, because it or its network was removed before its start.
     - ``evicted``: the container was found above its disk limit.
     - ``awaits_attach``: the task must not start yet, because no client has attached to its container.
@@ -103,7 +103,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     dropped: bool = False
     removed: bool = False
     started: bool = False
-    unhealthy: bool = False
+    is_out_of_service: bool = False
     exited: bool = False
     overdue: bool = False
     pruned: bool = False
@@ -145,7 +145,7 @@ def next_step(situation: Situation) -> TaskStep:
         if situation.state.rank < TaskState.STARTING.rank:
             return TaskStep(StepKind.MARK, TaskState.SHUTDOWN)
         return TaskStep(StepKind.STOP)
-    if situation.unhealthy:
+    if situation.is_out_of_service:
         # Only a RUNNING task gets traffic, so only then do the managers need time to take it out of load
         # balancing.
         gets_traffic = situation.state is TaskState.RUNNING
@@ -340,31 +340,33 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
             # The PID tells clients that they can run commands in the container.
             status = msgspec.structs.replace(status, container_status=_container_status(container))
         status = with_pause(status, now, paused=container.paused)
-        if container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.unhealthy:
-            return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
+        if container.health == UNHEALTHY and status.state is TaskState.RUNNING and not status.is_out_of_service:
+            return msgspec.structs.replace(status, timestamp=now, is_out_of_service=True)
         return status
     return finished(status, container, now) if container.started else status
 
 
 def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> TaskStatus:
-    """Returns the status of a task whose container was disconnected from ``networks``. The task is marked
-    unhealthy, so it gets no more traffic and has to end.
+    """Returns the status of a task whose container was disconnected from ``networks``. The task is then out
+    of service, so it gets no more traffic and has to end.
     """
-    if status.unhealthy or status.state.ended:
+    if status.is_out_of_service or status.state.ended:
         return status
     error = f"it was disconnected from network {', '.join(networks)}"
-    return msgspec.structs.replace(status.with_error(error, TaskCause.DISCONNECTED), timestamp=now, unhealthy=True)
+    return msgspec.structs.replace(
+        status.with_error(error, TaskCause.DISCONNECTED), timestamp=now, is_out_of_service=True
+    )
 
 
 def exited(status: TaskStatus, now: datetime) -> TaskStatus:
     """Returns the status of a task whose process has ended, although the engine has not reported that. A running
-    task is marked unhealthy, for which the managers take it out of load balancing.
+    task is then out of service, so the managers take it out of load balancing.
     """
-    if status.unhealthy or status.state is not TaskState.RUNNING:
+    if status.is_out_of_service or status.state is not TaskState.RUNNING:
         return status
     error = "its process has ended, and the engine has not said why yet"
     status = with_pause(status, now, paused=False).with_error(error, TaskCause.EXIT_UNREPORTED)
-    return msgspec.structs.replace(status, timestamp=now, unhealthy=True)
+    return msgspec.structs.replace(status, timestamp=now, is_out_of_service=True)
 
 
 def hanging(status: TaskStatus, hang: str) -> TaskStatus:
@@ -384,7 +386,9 @@ def has_exited(status: TaskStatus) -> bool:
 
 def without_exit_mark(status: TaskStatus) -> TaskStatus:
     """Returns the status without the mark of ``exited``, which must not influence how the task ends."""
-    return msgspec.structs.replace(status.with_error(""), unhealthy=False) if has_exited(status) else status
+    return (
+        msgspec.structs.replace(status.with_error(""), is_out_of_service=False) if has_exited(status) else status
+    )
 
 
 def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
@@ -430,7 +434,7 @@ def needs_cause(status: TaskStatus, container: ContainerInfo) -> bool:
     unhealthy nor killed for lack of memory.
     """
     out_of_memory = container.oom_killed and container.exit_code != 0
-    explained = status.unhealthy or container.health == UNHEALTHY or out_of_memory
+    explained = status.is_out_of_service or container.health == UNHEALTHY or out_of_memory
     return container.started and not container.running and not explained
 
 

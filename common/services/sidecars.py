@@ -55,4 +55,4 @@ def sharing_network(spec: ServiceSpec, services: Iterable[Service]) -> list[Serv
 
 def has_network(task: Task) -> bool:
     """Returns whether sidecars may join or stay in the network namespace of this task."""
-    return task.is_wanted and task.is_placed and not task.status.state.ended and not task.status.unhealthy
+    return task.is_wanted and task.is_placed and not task.status.state.ended and not task.status.is_out_of_service

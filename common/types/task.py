@@ -103,14 +103,13 @@ class TaskStatus(Object, frozen=True):
     container_status: ContainerStatus | None = None
     #: The ports published on its host: those of mode ``host``, with the numbers that the engine chose.
     port_status: tuple[PortConfig, ...] = ()
-    #: When a leader, by its own clock, first knew that the task runs, and that it has ended or is ``unhealthy``.
+    #: When a leader, by its own clock, first knew that the task runs, and that it has ended or is out of service.
     #: None means that this has not happened, or was not reported.
     running_since: datetime | None = None
     ended_at: datetime | None = None
-    #: Whether the container ran and was then found unhealthy, or disconnected from one of its networks. This is
-    #: final: it gets no more traffic, and has to end. The field is also set from the end of the container's
-    #: process until the engine reports that end, with the cause ``EXIT_UNREPORTED``.
-    unhealthy: bool = False
+    #: Whether the task gets no more traffic, and has to end. Its container has failed its health check, unless the
+    #: causes say that the container was disconnected from a network or that its process has ended.
+    is_out_of_service: bool = msgspec.field(default=False, name="Unhealthy")
     #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
     image_port: int = 0
     #: By path, the volumes of its image that have data. Managers record these as volumes, not in the status.
@@ -156,6 +155,12 @@ class TaskStatus(Object, frozen=True):
         return self.state is TaskState.RUNNING and TaskCause.PAUSED in self.causes
 
     @property
+    def unhealthy(self) -> bool:
+        """Whether the task's container ran, and has then failed its health check."""
+        has_other_cause = TaskCause.DISCONNECTED in self.causes or TaskCause.EXIT_UNREPORTED in self.causes
+        return self.is_out_of_service and not has_other_cause
+
+    @property
     def is_stuck(self) -> bool:
         """Whether the task's node has reported that a step of the task hangs."""
         return TaskCause.STEP_HANGS in self.causes and not self.state.ended
@@ -163,7 +168,7 @@ class TaskStatus(Object, frozen=True):
     @property
     def can_serve(self) -> bool:
         """Whether the task's container runs, is healthy and is not paused."""
-        return self.state is TaskState.RUNNING and not (self.unhealthy or self.is_paused)
+        return self.state is TaskState.RUNNING and not (self.is_out_of_service or self.is_paused)
 
     @property
     def is_stopped(self) -> bool:
@@ -407,9 +412,9 @@ class Task(Object, frozen=True):
     def drain_timeout_s(self) -> float:
         """For how many seconds the task's stop signal may be delayed, so that the HTTPS proxies can finish the
         requests that they have sent to it. That is the task's stop grace period. It is 0 if its service has no
-        domains, and for an unhealthy task, whose requests are unlikely to end.
+        domains, and for a task that is out of service, whose requests are unlikely to end.
         """
-        return 0.0 if self.domain_port is None or self.status.unhealthy else self.stop_grace_s
+        return 0.0 if self.domain_port is None or self.status.is_out_of_service else self.stop_grace_s
 
     @property
     def stop_timeout_s(self) -> float:

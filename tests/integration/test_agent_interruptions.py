@@ -103,4 +103,4 @@ async def test_a_paused_container_with_a_health_check_is_not_taken_for_unhealthy
         await until(lambda: node.status(task).is_paused, "the report of the pause")
         dockerd.docker("unpause", task.container_name)
         await until(lambda: not node.status(task).is_paused, "the report of its end")
-    assert (node.status(task).state, node.status(task).unhealthy) == (S.RUNNING, False)
+    assert (node.status(task).state, node.status(task).is_out_of_service) == (S.RUNNING, False)

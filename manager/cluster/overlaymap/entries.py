@@ -287,13 +287,13 @@ def _marked_away(endpoint: EndpointEntry) -> EndpointEntry:
 
 
 def _has_started(task: Task) -> bool:
-    """Returns whether a service's task is in the state ``starting`` or a later state, is not unhealthy, and was
+    """Returns whether a service's task is in the state ``starting`` or a later state, is in service, and was
     not told to stop.
 
     Returns False for a task that only stands for a standalone container's attachment to a network.
     """
     begun = task.status.state.rank >= TaskState.STARTING.rank
-    return begun and task.is_wanted and not task.status.unhealthy and not task.is_attachment
+    return begun and task.is_wanted and not task.status.is_out_of_service and not task.is_attachment
 
 
 def _hostnames(task: Task, node: Node) -> tuple[str, ...]:

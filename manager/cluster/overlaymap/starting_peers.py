@@ -15,7 +15,7 @@ def is_open_to_peers(task: Task, service: Service, node: Node) -> bool:
     healthy is in the state ``running``, so it never counts.
     """
     status = task.status
-    if status.state is not TaskState.STARTING or status.unhealthy or TaskCause.PAUSED in status.causes:
+    if status.state is not TaskState.STARTING or status.is_out_of_service or TaskCause.PAUSED in status.causes:
         return False
     spec = versions_of(service).for_slot(task.slot_key).spec
     return task.is_wanted and lets_peers_in(spec) and not _is_of_failed_release(task, service, node)

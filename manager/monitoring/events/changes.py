@@ -10,7 +10,6 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Service, Task, Volume
 from pyswarm.common.types.backup import Backup
@@ -22,8 +21,6 @@ from pyswarm.manager.consensus.state.entry import Stored, kind_of
 #: The objects whose changes make events.
 EventSubject = Service | Node | Network | Secret | Config | Operation | Backup
 Action = Literal["create", "update", "remove"]
-#: For these causes an agent marks a task as unhealthy only so that the task gets no more traffic.
-_NOT_OF_A_HEALTH_CHECK = frozenset({TaskCause.EXIT_UNREPORTED, TaskCause.DISCONNECTED})
 
 
 def event_for_change(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEvent | None:
@@ -282,5 +279,4 @@ def _states(task: Task | None) -> dict[str, str]:
     if task is None:
         return {}
     states = {"state": task.status.state.value, "desiredstate": task.desired_state.value}
-    has_failed_check = task.status.unhealthy and _NOT_OF_A_HEALTH_CHECK.isdisjoint(task.status.causes)
-    return {**states, "unhealthy": "true"} if has_failed_check else states
+    return {**states, "unhealthy": "true"} if task.status.unhealthy else states

@@ -113,7 +113,7 @@ class Router:
             and old.node_id == new.node_id
             and old.status.state.rank >= TaskState.ASSIGNED.rank
             and relevant(old) == relevant(new)
-            and old.status.unhealthy == new.status.unhealthy
+            and old.status.is_out_of_service == new.status.is_out_of_service
             and needed_files(old) == needed_files(new)
         ):
             return

@@ -49,7 +49,7 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     new.
 
     An observed state never goes back, and a task that has ended keeps its status. The times when the task began to
-    run, and when it ended or became unhealthy, are recorded by the leader's clock. A rolling update uses these
+    run, and when it ended or went out of service, are recorded by the leader's clock. A rolling update uses these
     times to tell whether the task failed early, whichever manager leads by then.
     """
     known = task.status
@@ -58,7 +58,7 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     since = known.running_since
     if since is None and reported.state is TaskState.RUNNING:
         since = at
-    ended = (known.ended_at or at) if reported.state.ended or reported.unhealthy else None
+    ended = (known.ended_at or at) if reported.state.ended or reported.is_out_of_service else None
     # An agent that has restarted reports before it has inspected the image again.
     port, traits = reported.image_port or known.image_port, reported.traits or known.traits
     reported = replace(reported, image_port=port, traits=traits, image_volumes={}, declared_paths=None)

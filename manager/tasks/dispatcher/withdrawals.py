@@ -15,8 +15,8 @@ keeps running, until these rules release it.
 - A task is also held while some host reports that its HTTPS proxy has requests in flight to the task. That wait
   ends after the task's ``drain_timeout_s``, or sooner if some proxy has queued new requests for the task's
   replacement.
-- An unhealthy task is taken out of load balancing in the same way, although its stored desired state is to run.
-  Its agent reports that it is unhealthy, and then is told to stop it. So it ends as a failed task, and the restart
+- A task that its agent reports as out of service leaves load balancing in the same way, although its stored
+  desired state is to run. The agent is then told to stop the task. So it ends as a failed task, and the restart
   policy decides about its replacement.
 """
 
@@ -84,13 +84,13 @@ def may_get_traffic(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and any(attached.addr for attached in task.networks)
 
 
-def _stopped_if_unhealthy(task: Task) -> Task:
-    """Returns the task with the desired state SHUTDOWN if it is unhealthy and has not been told to stop, and
+def _stopped_if_out_of_service(task: Task) -> Task:
+    """Returns the task with the desired state SHUTDOWN if it is out of service and still wanted, and
     otherwise unchanged.
 
     The task's agent sees this once no more clients are sent to the task.
     """
-    if task.is_wanted and task.status.unhealthy:
+    if task.is_wanted and task.status.is_out_of_service:
         return msgspec.structs.replace(task, desired_state=TaskState.SHUTDOWN)
     return task
 
@@ -159,7 +159,7 @@ class Withdrawals:
         send clients to it. The first call for such a task starts that wait. After the wait, an unhealthy task gets
         the desired state SHUTDOWN.
         """
-        told = _stopped_if_unhealthy(task)
+        told = _stopped_if_out_of_service(task)
         if told.is_wanted or not may_get_traffic(task):
             self._held.pop(task.id, None)
             return told

@@ -84,7 +84,7 @@ def test_a_tasks_names_resolve_from_its_start_until_it_is_told_to_end(name: str)
         assert ask(name, each) == found("10.0.0.2")
     assert ask(name, task(2, TaskState.READY)) in (None, found())
     assert ask(name, replace(running, desired_state=TaskState.SHUTDOWN)) == found()
-    assert ask(name, replace(running, status=replace(running.status, unhealthy=True))) == found()
+    assert ask(name, replace(running, status=replace(running.status, is_out_of_service=True))) == found()
     assert ask(name, starting, node=replace(NODE, status=NodeStatus(state=NodeState.DOWN))) == found()
     assert ask(name, running, on=["back"]) is None
 

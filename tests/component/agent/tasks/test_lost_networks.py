@@ -20,7 +20,9 @@ async def test_the_task_leaves_its_service_first_and_then_fails(tmp_path: Path, 
         await node.reaches(task, TaskState.RUNNING)
         await node.reaches(neighbour, TaskState.RUNNING)
         node.engine.lose_network(task.container_name, network)
-        await until(lambda: node.worker.statuses[task.id].unhealthy, "the managers are told to send no traffic")
+        await until(
+            lambda: node.worker.statuses[task.id].is_out_of_service, "the managers are told to send no traffic"
+        )
         assert node.engine.count("stop") == 0
         await node.worker.incremental([wanted(task, TaskState.SHUTDOWN)])
         await node.reaches(task, TaskState.FAILED)

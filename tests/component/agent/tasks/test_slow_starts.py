@@ -42,7 +42,7 @@ async def test_a_task_serves_once_it_is_healthy_and_then_has_to_stay_so(
     await node.reaches(TASK, S.RUNNING)
     assert not node.worker.statuses[TASK.id].err
     engine.becomes(TASK.container_name, "unhealthy")
-    await until(lambda: node.worker.statuses[TASK.id].unhealthy, "the task is unhealthy")
+    await until(lambda: node.worker.statuses[TASK.id].is_out_of_service, "the task is unhealthy")
 
 
 async def test_a_task_that_is_never_healthy_fails_in_the_end(node: WorkerBench) -> None:

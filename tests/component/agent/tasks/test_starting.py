@@ -82,7 +82,7 @@ async def test_an_unhealthy_task_is_stopped_when_the_managers_say_so_and_has_doc
     async with bench(tmp_path, engine_of("healthy"), assigned=[task]) as b:
         await b.reaches(task, S.RUNNING)
         b.engine.becomes(task.container_name, "unhealthy")
-        await until(lambda: b.worker.statuses[task.id].unhealthy, "the report")
+        await until(lambda: b.worker.statuses[task.id].is_out_of_service, "the report")
         await b.clock.advance(DEFER_S - 1)
         assert b.engine.found[task.container_name].running
         await b.worker.incremental([wanted(task, S.SHUTDOWN)])
@@ -96,7 +96,7 @@ async def test_an_unhealthy_task_fails_with_what_the_check_printed_before_the_st
     async with bench(tmp_path, engine_of("healthy"), assigned=[task]) as b:
         await b.reaches(task, S.RUNNING)
         b.engine.becomes(task.container_name, "unhealthy", "HTTP 500")
-        await until(lambda: b.worker.statuses[task.id].unhealthy, "the report")
+        await until(lambda: b.worker.statuses[task.id].is_out_of_service, "the report")
         await b.worker.incremental([wanted(task, S.SHUTDOWN)])
         await b.reaches(task, S.FAILED, passing=False)
         assert b.err(task).endswith('dockerexec: unhealthy container: the health check printed "HTTP 500"')
@@ -107,7 +107,7 @@ async def test_an_unhealthy_task_is_stopped_after_a_while_even_without_managers(
     async with bench(tmp_path, engine_of("healthy"), assigned=[task]) as b:
         await b.reaches(task, S.RUNNING)
         b.engine.becomes(task.container_name, "unhealthy")
-        await until(lambda: b.worker.statuses[task.id].unhealthy, "the report")
+        await until(lambda: b.worker.statuses[task.id].is_out_of_service, "the report")
         await b.clock.advance(DEFER_S / 2)
         b.engine.becomes(task.container_name, "healthy")
         await b.worker.incremental([task])

@@ -130,8 +130,13 @@ async def test_changes_of_a_tasks_state_are_events_for_those_who_ask(rig: Rig) -
         _task(0),
         report(state=TaskState.RUNNING),
         report(state=TaskState.RUNNING, message="no change of state"),
-        report(state=TaskState.RUNNING, unhealthy=True),
-        report(state=TaskState.FAILED, unhealthy=True, err="exit", container_status=ContainerStatus(exit_code=3)),
+        report(state=TaskState.RUNNING, is_out_of_service=True),
+        report(
+            state=TaskState.FAILED,
+            is_out_of_service=True,
+            err="exit",
+            container_status=ContainerStatus(exit_code=3),
+        ),
         lambda tx: tx.delete(tx.view.tasks.find("t0")),
     )
     found = await anext(watching)
@@ -157,7 +162,7 @@ async def test_only_a_health_check_makes_the_event_of_an_unhealthy_task(rig: Rig
     await rig.change(
         _task(0),
         report(TaskStatus(state=TaskState.RUNNING)),
-        report(TaskStatus(state=TaskState.RUNNING, unhealthy=True).with_error("no traffic", cause)),
+        report(TaskStatus(state=TaskState.RUNNING, is_out_of_service=True).with_error("no traffic", cause)),
         report(TaskStatus(state=TaskState.FAILED)),
     )
     found = await anext(watching)

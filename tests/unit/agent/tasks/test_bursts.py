@@ -14,7 +14,7 @@ RUNS = TaskStatus(state=TaskState.RUNNING)
 STARTS = TaskStatus(state=TaskState.STARTING)
 STOPPED = TaskStatus(state=TaskState.SHUTDOWN)
 PREPARED = TaskStatus(state=TaskState.READY)
-UNHEALTHY = TaskStatus(state=TaskState.RUNNING, unhealthy=True)
+UNHEALTHY = TaskStatus(state=TaskState.RUNNING, is_out_of_service=True)
 AWAITS_HEALTH = TaskStatus(state=TaskState.STARTING, container_status=ContainerStatus(container_id="c", pid=1))
 
 

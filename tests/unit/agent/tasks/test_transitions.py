@@ -134,17 +134,17 @@ def test_a_starting_task_becomes_running_once_its_container_is_healthy() -> None
 def test_an_unhealthy_task_is_stopped_once_it_gets_no_new_connections(
     state: S, more: dict[str, bool], kind: StepKind
 ) -> None:
-    assert next_step(situation(state, started=True, unhealthy=True, **more)).kind is kind
+    assert next_step(situation(state, started=True, is_out_of_service=True, **more)).kind is kind
 
 
 def test_an_unhealthy_task_is_stopped_at_once_if_the_managers_say_so() -> None:
-    assert next_step(situation(S.RUNNING, S.SHUTDOWN, started=True, unhealthy=True)).kind is StepKind.STOP
+    assert next_step(situation(S.RUNNING, S.SHUTDOWN, started=True, is_out_of_service=True)).kind is StepKind.STOP
 
 
 def test_an_unhealthy_task_stays_unhealthy_and_then_counts_as_failed() -> None:
     up = {"running": True, "started": True}
     sick = observed(TaskStatus(state=S.RUNNING), container(**up, health="unhealthy"), "n", NOW)
-    assert (sick.state, sick.unhealthy) == (S.RUNNING, True)
+    assert (sick.state, sick.is_out_of_service) == (S.RUNNING, True)
     for health in ("unhealthy", "healthy"):
         assert observed(sick, container(**up, health=health), "n", NOW) is sick
     ended = observed(sick, container(started=True), "n", NOW)

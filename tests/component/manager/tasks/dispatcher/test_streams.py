@@ -76,7 +76,7 @@ async def test_an_agent_that_reports_an_unhealthy_task_is_told_to_stop_it(
     stream = agent.assignments()
     await agent.follow(stream)
     await agent.report(task.id, TaskState.RUNNING)
-    await agent.report(task.id, TaskState.RUNNING, unhealthy=True)
+    await agent.report(task.id, TaskState.RUNNING, is_out_of_service=True)
     await agent.follow(stream)
     assert agent.known["task", task.id].desired_state is TaskState.SHUTDOWN
     stored = cluster.store.view.tasks.find(task.id)

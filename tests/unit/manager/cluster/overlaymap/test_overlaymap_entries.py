@@ -30,7 +30,7 @@ from pyswarm.overlay.etcd.model import PublishedPort
         (TaskStatus(state=TaskState.RUNNING), TaskState.RUNNING, True),
         (TaskStatus(state=TaskState.RUNNING), TaskState.SHUTDOWN, False),
         (TaskStatus(state=TaskState.RUNNING), TaskState.REMOVE, False),
-        (TaskStatus(state=TaskState.RUNNING, unhealthy=True), TaskState.RUNNING, False),
+        (TaskStatus(state=TaskState.RUNNING, is_out_of_service=True), TaskState.RUNNING, False),
     ],
 )
 def test_a_task_has_an_endpoint_while_it_may_run_and_a_name_while_it_is_wanted(

@@ -44,8 +44,8 @@ def test_a_project_has_the_rule_and_the_label_decides_otherwise(labels: dict[str
     "task",
     [
         replace(STARTING, desired_state=TaskState.SHUTDOWN),
-        replace(STARTING, status=TaskStatus(state=TaskState.STARTING, unhealthy=True)),
-        replace(STARTING, status=TaskStatus(state=TaskState.RUNNING, unhealthy=True)),
+        replace(STARTING, status=TaskStatus(state=TaskState.STARTING, is_out_of_service=True)),
+        replace(STARTING, status=TaskStatus(state=TaskState.RUNNING, is_out_of_service=True)),
         replace(STARTING, status=TaskStatus(state=TaskState.PREPARING)),
         replace(STARTING, status=STARTING.status.with_message("paused", TaskCause.PAUSED)),
     ],

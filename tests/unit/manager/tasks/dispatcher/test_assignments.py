@@ -220,8 +220,8 @@ def test_when_a_task_began_to_run_and_ended_is_stored_by_the_managers_clock() ->
     assert told(task, TaskState.RUNNING, 20, message="healthy").running_since == timestamp(10)
     ended = told(task, TaskState.FAILED, 30)
     assert (ended.running_since, ended.ended_at) == (timestamp(10), timestamp(30))
-    sick = told(task, TaskState.RUNNING, 25, unhealthy=True)
-    assert told(replace(task, status=sick), TaskState.FAILED, 30, unhealthy=True).ended_at == timestamp(25)
+    sick = told(task, TaskState.RUNNING, 25, is_out_of_service=True)
+    assert told(replace(task, status=sick), TaskState.FAILED, 30, is_out_of_service=True).ended_at == timestamp(25)
     never = told(replace(task, status=TaskStatus(state=TaskState.STARTING)), TaskState.FAILED, 30)
     assert (never.running_since, never.ended_at) == (None, timestamp(30))
 

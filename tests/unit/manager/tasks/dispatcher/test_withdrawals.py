@@ -194,7 +194,7 @@ def test_an_unhealthy_task_is_stopped_once_no_host_sends_it_new_connections(
     task = ending(desired=desired)
     sick = msgspec.structs.replace(
         task,
-        status=msgspec.structs.replace(task.status, unhealthy=True),
+        status=msgspec.structs.replace(task.status, is_out_of_service=True),
         job_iteration=0 if desired is TaskState.COMPLETE else None,
     )
     assert bench.seen(sick) is desired
@@ -206,7 +206,7 @@ def test_an_unhealthy_task_is_stopped_once_no_host_sends_it_new_connections(
 
 
 def test_an_unhealthy_task_without_networks_is_stopped_at_once(bench: Bench) -> None:
-    status = TaskStatus(state=TaskState.RUNNING, unhealthy=True)
+    status = TaskStatus(state=TaskState.RUNNING, is_out_of_service=True)
     alone = msgspec.structs.replace(ending(desired=TaskState.RUNNING), networks=(), status=status)
     assert bench.seen(alone) is TaskState.SHUTDOWN
 

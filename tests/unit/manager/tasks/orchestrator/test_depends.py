@@ -120,7 +120,7 @@ def test_healthy_means_that_every_slot_runs_now() -> None:
     assert db.seen_by("db:healthy") == "waiting for db to be healthy (1 of 2 tasks)", "that one is to end"
     db.task(1, "running")
     well = db.tasks.pop()
-    db.tasks.append(replace(well, status=replace(well.status, unhealthy=True)))
+    db.tasks.append(replace(well, status=replace(well.status, is_out_of_service=True)))
     assert db.seen_by("db:healthy") == "waiting for db to be healthy (1 of 2 tasks)"
     db.tasks[-1] = well
     assert db.seen_by("db:healthy") == ""

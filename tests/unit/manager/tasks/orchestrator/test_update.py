@@ -203,7 +203,7 @@ def test_an_update_that_tolerates_failures_does_not_wait_for_failed_slots(rule: 
 
 def test_an_unhealthy_task_does_not_count_as_running() -> None:
     """Its agent still has to stop it, and it gets no new connections."""
-    sick = new(1, status=replace(ran("running", NOW_S - 30, NOW_S - 1), unhealthy=True))
+    sick = new(1, status=replace(ran("running", NOW_S - 30, NOW_S - 1), is_out_of_service=True))
     assert plan(updating(), [sick, old(2)]).steps == (), "the other one is all that serves"
     assert not statuses(plan(updating(), [sick, new(2)])), "the update is not complete"
 
