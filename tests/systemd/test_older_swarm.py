@@ -16,12 +16,14 @@ from systemd.provider import INTERNET, SUDO_USER, Server
 from systemd.wheels import fetch_wheels, fetch_wheels_of_release
 from upgrade.releases import RELEASES
 
+from pyswarm.common.compatibility.previous_release import releases_after
 from pyswarm.common.version import VERSION
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
-#: The swarm's release, and those through which the refusal leads.
-OLDER, BETWEEN = RELEASES["0.9"], [RELEASES["0.10"]]
+OLDER = RELEASES["0.9"]
+#: The releases through which the refusal leads.
+BETWEEN = [RELEASES[version] for version in releases_after(OLDER.version)]
 #: What all these releases need, on the servers and on the laptop.
 WHEELS = CACHE / "wheels-of-releases"
 PYTHON_VERSIONS = sorted({"3.11", f"{sys.version_info.major}.{sys.version_info.minor}"})
