@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from releases import Release
 from support import conda_forge
 from support.env import wait_until
 from support.lab import Lab
+from upgrade.releases import Release
 
 LIMIT_S = 180.0
 #: The host on which the data ends up, and the host that is lost and returns with unsent data.

@@ -1,14 +1,20 @@
-"""``record.py [--managers]``: runs the previous release, and saves a manager's data as
-``tests/golden/release_VERSION.tar.gz``.
+"""``record.py``: runs the previous release, and saves a manager's data as ``tests/golden/release_VERSION.tar.gz``.
 
-That is the data of a swarm's only manager, which up to release 0.9 records no format and stores no causes. With
-``--managers`` the swarm has three managers, and the archive is ``release_VERSION_managers.tar.gz``.
+| In the archive | What it is |
+|---|---|
+| ``raft/``, ``tasks.db`` | The manager's store, and its agent's task database |
+| ``swarm.backup`` | A backup of the swarm with a passphrase |
+| ``contents.json`` | What the release itself reads from these three |
+| ``daily.backup``, ``recovery.key`` | A daily backup, and the key that encrypts it |
+| ``answers.json`` | What the release's API has answered at the time of the backups, by path |
+| ``saved-logs/`` | The host's saved logs |
+| ``talker.out``, ``talker.err`` | What ``service logs`` has printed for a removed service |
 
-The archive also has ``contents.json``, which is what that release itself reads from the files.
-All keys and secrets in it belong to a swarm that existed only for this.
+Archives before 0.10 have only the first three rows. Up to 0.9, a swarm's only manager recorded no format, so
+``release_0.9_managers.tar.gz`` has the data of a swarm with three managers.
+All keys and secrets in the archives belong to swarms that existed only for this.
 """
 
-import argparse
 import json
 import shutil
 import subprocess
@@ -21,11 +27,12 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
-import old_volumes  # noqa: E402
-from releases import PREVIOUS, Release  # noqa: E402
 from support import conda_forge, stored_data  # noqa: E402
 from support.bind import KEY, ZONE, bind  # noqa: E402
+from support.env import wait_until  # noqa: E402
 from support.lab import Lab  # noqa: E402
+from upgrade import old_volumes  # noqa: E402
+from upgrade.releases import PREVIOUS, Release  # noqa: E402
 
 STACK = """
 services:
@@ -124,6 +131,22 @@ networks:
   default:
     ipam: {config: [{subnet: 172.29.80.0/24}]}
 """
+#: A stack with what format 10 added: a history, a service that has ended, and a canary.
+CANARY_STACK = """
+services:
+  web:
+    image: busybox
+    command: httpd -f
+    stop_grace_period: 1s
+    environment: {RELEASE: "${RELEASE}"}
+    secrets: [key]
+    deploy: {replicas: 3, update_config: {monitor: 1s}, labels: {pyswarm.update.canary: "${CANARIES:-0}"}}
+  migrate:
+    image: busybox
+    command: ["true"]
+    deploy: {restart_policy: {condition: on-failure}}
+secrets: {key: {file: first}}
+"""
 #: Snapshots are frequent at first, so that the later changes are only in the journal.
 COMMANDS = """
 pyswarm swarm init --snapshot-interval 10
@@ -186,8 +209,33 @@ pyswarm network update proxy --isolate on --shared-add edge
 $create -d --name unplaced --constraint node.labels.zone==none busybox httpd -f
 $create -d --name broken --restart-condition none busybox no-such-program
 """,
+    10: """
+pyswarm swarm update --saved-logs 30d
+pyswarm user update --secret dns-key ann
+deploy="stack deploy --resolve-image never -c canary.yml"
+RELEASE=1 pyswarm $deploy --detach=false news
+RELEASE=2 docker $deploy news
+timeout 120 sh -c 'until pyswarm stack history news | grep -q "^2 .*healthy"; do sleep 1; done'
+RELEASE=3 CANARIES=1 pyswarm $deploy --detach=false news
+create="pyswarm service create -q --no-resolve-image --stop-grace-period 1s"
+$create --name beta --replicas 2 --network open -p 8092:80 -e RELEASE=1 --update-monitor 1s busybox httpd -f
+pyswarm service update -q --update-canary 1 --env-add RELEASE=2 --publish-rm 80 --publish-add 8093:80 beta
+$create --name talker --constraint node.hostname==h1 busybox sh -c 'echo Grüße; echo oops >&2; exec sleep 9999'
+pyswarm service rm talker
+""",
 }
-BACKUP = "pyswarm swarm backup --passphrase-file passphrase data/swarm.backup"
+BACKUPS = """
+pyswarm swarm backup --passphrase-file passphrase data/swarm.backup
+pyswarm backup key -q >data/recovery.key
+rm -rf daily; mkdir daily; pyswarm swarm backup --daily daily; cp daily/swarm-*.backup data/daily.backup
+"""
+#: The requests whose answers are kept in ``answers.json``.
+REQUESTS = (
+    "/pyswarm/timeline",
+    *(f"/pyswarm/projects/{name}/deployments" for name in ("news", "shop", "photos")),
+    "/services/beta",
+    "/services/news_web",
+)
 #: The files that the commands read.
 FILES = {
     "stack.yml": STACK,
@@ -195,24 +243,23 @@ FILES = {
     "moved.yaml": MOVED_PROJECT,
     "drilled.yaml": DRILLED_PROJECT,
     "addressed.yaml": ADDRESSED_PROJECT,
+    "canary.yml": CANARY_STACK,
     "first": "one",
     "second": "two",
     "dns.key": KEY,
     "passphrase": stored_data.PASSPHRASE,
 }
 TIMEOUT_S = 300.0
-#: The further managers. They are drained, so that tasks and data are where they are with an only manager.
-MANAGERS = ("h4", "h5")
 
 
-def record(release: Release, work: Path, *, has_managers: bool) -> None:
+def record(release: Release, work: Path) -> None:
     """Writes the release's files into ``work/data``."""
     data = work / "data"
     data.mkdir()
     for name, text in FILES.items():
         (work / name).write_text(text)
-    with Lab("recm" if has_managers else "reco") as lab, release.daemons(), ExitStack() as servers:
-        lab.up(5 if has_managers else 3)
+    with Lab("reco") as lab, release.daemons(), ExitStack() as servers:
+        lab.up(3)
         dns = servers.enter_context(bind(work / "bind", lab.ip("h1"), lab.netns("h1")))
         variables = (
             f"DOCKER_COMPOSE={conda_forge.program('docker-compose')}",
@@ -227,19 +274,29 @@ def record(release: Release, work: Path, *, has_managers: bool) -> None:
         run(COMMANDS)
         join = run("pyswarm swarm join-token worker").splitlines()[2].strip()
         run(join, "h2")
-        if has_managers:
-            join_as_manager = run("pyswarm swarm join-token manager").splitlines()[2].strip()
-            for host in MANAGERS:
-                run(f"{join_as_manager} --availability drain", host)
         for script in COMMANDS_OF_FORMAT.values():
             run(script)
         run(join, "h3")
         old_volumes.make_old_volumes(lab, release)
-        run(BACKUP)
+
+        def answers() -> dict[str, object]:
+            curl = f"curl -sSf --unix-socket {lab.socket('h1')} http://localhost"
+            return {path: json.loads(run(curl + path)) for path in REQUESTS}
+
+        def back_up() -> dict[str, object] | None:
+            """Makes the backups. Returns the answers, unless they have changed meanwhile."""
+            before = answers()
+            run(BACKUPS)
+            return before if answers() == before else None
+
+        run("pyswarm service logs --raw --timestamps --since 1h talker >data/talker.out 2>data/talker.err")
+        found = wait_until(back_up, TIMEOUT_S, "the swarm is calm during its backups")
+        (data / "answers.json").write_text(json.dumps(found, indent=1))
         lab.kill("h1", "daemon", "TERM")
         stored = lab.datadir / "h1" / "pyswarm"
         shutil.copytree(stored / "manager" / "raft", data / "raft")
         shutil.copy(next(stored.rglob("tasks.db")), data)
+        shutil.copytree(next(stored.rglob("saved-logs")), data / "saved-logs")
     # From a copy, as opening the files may change them.
     script = [release.program("python"), "-P", stored_data.__file__, str(shutil.copytree(data, work / "copy"))]
     (data / "contents.json").write_text(json.dumps(json.loads(subprocess.check_output(script)), indent=1))
@@ -247,15 +304,10 @@ def record(release: Release, work: Path, *, has_managers: bool) -> None:
 
 def main() -> None:
     """Records the previous release."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--managers", action="store_true", help="record a swarm with three managers")
-    options = parser.parse_args()
-    release = PREVIOUS
-    release.install()
-    name = f"release_{release.version}_managers" if options.managers else f"release_{release.version}"
+    PREVIOUS.install()
     with tempfile.TemporaryDirectory() as work:
-        record(release, Path(work), has_managers=options.managers)
-        with tarfile.open(ROOT / "tests" / "golden" / f"{name}.tar.gz", "w:gz") as archive:
+        record(PREVIOUS, Path(work))
+        with tarfile.open(ROOT / "tests" / "golden" / f"release_{PREVIOUS.version}.tar.gz", "w:gz") as archive:
             archive.add(Path(work, "data"), ".")
 
 
