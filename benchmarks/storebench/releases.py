@@ -23,7 +23,6 @@ def daemons_of(version: str) -> Iterator[None]:
         return
     assert version == PREVIOUS.version, version
     PREVIOUS.install()
-    _compile(PREVIOUS.directory)
     with PREVIOUS.daemons():
         yield
 

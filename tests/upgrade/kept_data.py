@@ -1,4 +1,6 @@
-"""What has to outlast an upgrade: a volume with a size, its standby, its backup, and a domain's certificate."""
+"""What has to outlast an upgrade: a volume with a size, its standby, its backup, a domain's certificate, a waiting
+canary and a saved log.
+"""
 
 import json
 import time
@@ -17,8 +19,8 @@ class KeptData:
     def __init__(self, lab: Lab, new_host: str) -> None:
         self._lab = lab
         mount = f"source={_NAME},target=/data,volume-opt=size=300M,volume-opt=standby=1"
-        placed = ("--constraint", f"node.hostname!={new_host}", "--stop-grace-period", "1s", "--domain", _DOMAIN)
-        server = ("busybox", "httpd", "-f", "-h", "/data")
+        placed = ("--constraint", f"node.hostname!={new_host}", "--stop-grace-period", "1s")
+        server = ("--domain", _DOMAIN, "busybox", "httpd", "-f", "-h", "/data")
         self._pyswarm("service", "create", "-q", "--name", _NAME, "--mount", mount, *placed, *server)
         self._write("backed up")
         self._backup = self._pyswarm("volume", "backup", _NAME).split()[-1]
@@ -26,9 +28,33 @@ class KeptData:
         (lab.datadir / "domain-ca.crt").write_text(self._pyswarm("domain", "ca"))
         self._wait_until_served("before the upgrade")
         self._wait_for_standby()
+        create = ("service", "create", "-q", *placed, "--update-monitor", "1s", "--name")
+        self._pyswarm(*create, "talker", "busybox", "sh", "-c", "echo said; exec sleep 9999")
+        self._pyswarm("service", "rm", "talker")
+        self._pyswarm(*create, "beta", "--replicas", "2", "--env", "RELEASE=1", "busybox", "sleep", "9999")
+        self._stable_tasks = self._tasks_of_beta()
+        self._pyswarm("service", "update", "-q", "--update-canary", "1", "--env-add", "RELEASE=2", "beta")
+        self._waiting_tasks = self._tasks_of_beta()
 
     def check(self) -> None:
-        """After the upgrade the data is served, its backup is restored, and its standby takes over."""
+        """Checks everything after the upgrade."""
+        assert self._pyswarm("service", "logs", "--raw", "--since", "1d", "talker") == "said\n"
+        self._check_canary()
+        self._check_volume()
+
+    def _check_canary(self) -> None:
+        """Checks that the canary has waited, and that its promotion replaces only the other replica."""
+        assert self._tasks_of_beta() == self._waiting_tasks
+        (canary,) = self._waiting_tasks - self._stable_tasks
+        self._pyswarm("service", "promote", "beta")
+        promoted = self._tasks_of_beta()
+        assert (len(promoted), promoted & self._waiting_tasks) == (2, {canary})
+
+    def _tasks_of_beta(self) -> set[str]:
+        return set(self._pyswarm("service", "ps", "-q", "--filter", "desired-state=running", "beta").split())
+
+    def _check_volume(self) -> None:
+        """Checks that the data is served, that its backup is restored, and that its standby takes over."""
         self._wait_until_served("before the upgrade")
         self._pyswarm("volume", "restore", "--node", "h1", self._backup, "restored")
         mount = ("--mount", "source=restored,target=/data", "--constraint", "node.hostname==h1")

@@ -1,6 +1,8 @@
 """Earlier releases. Each is installed from this clone's history, with a Python environment of its own."""
 
+import compileall
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -12,14 +14,15 @@ from pathlib import Path
 from lab.names import REPOSITORY
 from support.steps import step
 
+from pyswarm.common.compatibility import previous_release
+
 
 @dataclass(frozen=True)
 class Release:
-    """A release, and the newest format of stored data that it reads."""
+    """A release, and the commit from which it is installed."""
 
     version: str
     commit: str
-    format: int
 
     @property
     def directory(self) -> Path:
@@ -41,6 +44,8 @@ class Release:
             subprocess.run(["tar", "-x", "-C", str(self.directory)], input=archive, check=True)
             subprocess.run([sys.executable, "-m", "venv", str(self.directory / ".venv")], check=True)
             subprocess.run([self.program("pip"), "install", "-q", "-e", str(self.directory)], check=True)
+            # As in an installation on a host. A daemon that has to compile its modules restarts far more slowly.
+            compileall.compile_dir(self.directory, quiet=2, rx=re.compile(r"/(\.venv|tests)/"))
             (self.directory / "made").touch()
 
     @contextmanager
@@ -53,12 +58,7 @@ class Release:
             del os.environ["PYSWARM_LAB_DAEMON"]
 
 
+#: The releases through which a swarm is upgraded, from the oldest to the newest.
+RELEASES = {version: Release(version, commit) for version, commit in previous_release.RELEASES.items()}
 #: The only release with which this one shares a swarm.
-PREVIOUS = Release("0.10", "a8691a2c", 10)
-#: The releases that tests install. Swarms of the older ones are upgraded through each later release from 0.9 on.
-RELEASES = {
-    "0.5": Release("0.5", "0b206c9c", 5),
-    "0.6": Release("0.6", "0a5c05cb", 6),
-    "0.9": Release("0.9", "5542d402", 9),
-    PREVIOUS.version: PREVIOUS,
-}
+PREVIOUS = RELEASES[previous_release.VERSION]
