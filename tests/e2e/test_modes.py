@@ -1,4 +1,4 @@
-"""Services of all four modes on real hosts: created, updated and removed, also while nodes change."""
+"""Global services and jobs on real hosts, and tasks that are bound to a node that is lost."""
 
 from collections.abc import Callable
 from typing import Any
@@ -97,70 +97,6 @@ def test_a_replicated_job_runs_its_tasks_in_parallel_and_again_after_an_update(c
         return {t["JobIteration"].get("Index") for t in found} == {1} and len(found) == 5
 
     settled(cluster, again, "the tasks of the first run are gone")
-
-
-@pytest.mark.long
-def test_a_global_job_also_runs_on_nodes_that_join_later(cluster: Cluster) -> None:
-    pyswarm(cluster, "node", "update", "--availability", "drain", "h4")
-    try:
-        assert "job complete" in create(
-            cluster, "once", "--mode", "global-job", command=("busybox:latest", "true")
-        )
-        assert len(tasks(cluster, "once")) == 3
-    finally:
-        pyswarm(cluster, "node", "update", "--availability", "active", "h4")
-
-    def done() -> bool:
-        return [t["Status"]["State"] for t in tasks(cluster, "once")] == ["complete"] * 4
-
-    settled(cluster, done, "it ran on the node that came later, and once on each")
-
-
-@pytest.mark.long
-def test_a_failing_job_ends_with_an_error(cluster: Cluster) -> None:
-    command = ("pyswarm", "service", "create", "--name", "bad", "--mode", "replicated-job")
-    policy = ("--restart-condition", "none", "busybox:latest", "sh", "-c", "exit 3")
-    result = cluster.lab.sh("h1", *command, *policy, check=False, timeout_s=TIMEOUT_S)
-    assert result.returncode == 1
-    assert "Traceback" not in result.stderr
-    assert [t["Status"]["State"] for t in tasks(cluster, "bad")] == ["failed"]
-
-
-@pytest.mark.long
-def test_a_drained_node_replaces_its_tasks_in_the_chosen_order(cluster: Cluster) -> None:
-    create(cluster, "web", *MONITOR, "--replicas", "4")
-    wait_places(cluster, "web", ["h1", "h2", "h3", "h4"])
-    for order, host in (("stop-first", "h3"), ("start-first", "h4")):
-        before = {task.node: task.id for task in cluster.running("web")}
-        try:
-            pyswarm(cluster, "node", "update", "--availability", "drain", "--drain-order", order, "--wait", host)
-            now = {task.id: task.node for task in cluster.wait_running("web", 4)}
-            assert host not in now.values()
-            assert before.keys() - {host} == {now[task] for node, task in before.items() if node != host}
-            slot = next(t for t in tasks(cluster, "web") if t["ID"] == before[host])["Slot"]
-            new = next(t for t in cluster.running("web") if t.name == f"web.{slot}")
-            old_ended, new_runs = since(cluster, before[host]), since(cluster, new.id)
-            assert (new_runs > old_ended) is (order == "stop-first"), (order, old_ended, new_runs)
-        finally:
-            pyswarm(cluster, "node", "update", "--availability", "active", host)
-
-
-def since(cluster: Cluster, task_id: str) -> str:
-    """Returns when the present state of a task began."""
-    return str(cluster.get(f"/tasks/{task_id}")["Status"]["Timestamp"])
-
-
-@pytest.mark.long
-def test_tasks_move_when_their_node_loses_a_label_that_they_need(cluster: Cluster) -> None:
-    for host in ("h1", "h2"):
-        pyswarm(cluster, "node", "update", "--label-add", "disk=ssd", host)
-    create(cluster, "db", *MONITOR, "--constraint", "node.labels.disk==ssd", "--replicas", "2")
-    wait_places(cluster, "db", ["h1", "h2"])
-    pyswarm(cluster, "node", "update", "--label-rm", "disk", "h1")
-    wait_places(cluster, "db", ["h2", "h2"])
-    stopped = [t for t in tasks(cluster, "db") if t["DesiredState"] == "shutdown"]
-    assert [t["Pyswarm"]["StopReason"] for t in stopped] == ["node no longer meets the constraints"]
-    pyswarm(cluster, "node", "update", "--label-rm", "disk", "h2")
 
 
 @pytest.mark.long

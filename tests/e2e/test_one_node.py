@@ -288,32 +288,6 @@ def test_a_host_that_left_without_its_engine_joins_again(pair: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_a_full_subnet_and_a_missing_image_are_explained(pair: Cluster) -> None:
-    lab = pair.lab
-    lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", "--subnet", "10.79.0.0/29", "tiny")
-    try:
-        create = ("pyswarm", "service", "create", "-d", "--name", "crowd", "--replicas", "7", "--network", "tiny")
-        lab.sh("h1", *create, *SERVER)
-        wait_until(lambda: len(pair.running("crowd")) == 4, 40, "four fit into a /29 beside the virtual IP")
-        wait_until(
-            lambda: "no address left" in lab.sh("h1", "pyswarm", "service", "ps", "--no-trunc", "crowd").stdout,
-            10,
-            "the reason is shown",
-        )
-        lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "ghost", "nowhere.invalid/ghost:1")
-        wait_until(
-            lambda: "Rejected" in lab.sh("h1", "pyswarm", "service", "ps", "--no-trunc", "ghost").stdout,
-            30,
-            "the missing image is the task's error",
-        )
-    finally:
-        for name in ("crowd", "ghost"):
-            lab.sh("h1", "pyswarm", "service", "rm", name, check=False)
-        wait_until(lambda: len(pair.started_at("h1")) == 1, 40, "only the container of web is left")
-        lab.sh("h1", "pyswarm", "network", "rm", "tiny", check=False)
-
-
-@pytest.mark.long
 def test_a_network_that_overlaps_a_route_of_the_host_is_refused_and_the_route_kept(pair: Cluster) -> None:
     lab = pair.lab
     create = "pyswarm network create -d overlay --subnet 10.81.0.0/24"

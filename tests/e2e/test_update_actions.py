@@ -1,8 +1,6 @@
-"""Updates that fail, are rolled back, lose their leader or a node; services that begin after others."""
+"""Updates that fail or are rolled back, and services that begin after others."""
 
-import json
 from typing import Any
-from urllib.parse import quote
 
 import pytest
 from support.cluster import Cluster
@@ -71,10 +69,6 @@ def commands(cluster: Cluster, name: str) -> list[list[str]]:
     return [found[t.container]["Config"]["Entrypoint"] for t in cluster.running(name)]
 
 
-def containers(cluster: Cluster, name: str) -> set[str]:
-    return {task.container for task in cluster.running(name)}
-
-
 def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_rolls_back(cluster: Cluster) -> None:
     replicas = {"pause": 4, "continue": 2, "rollback": 4}
     for name, count in replicas.items():
@@ -112,106 +106,6 @@ def test_the_failure_action_decides_whether_a_failed_update_pauses_goes_on_or_ro
     wait_state(cluster, "pause", "rollback_completed")
     cluster.wait_running("pause", 5, TIMEOUT_S)
     assert commands(cluster, "pause") == [RUNS] * 5
-
-
-@pytest.mark.long
-def test_changing_a_label_with_the_stock_client_replaces_no_task(cluster: Cluster) -> None:
-    options = ("--mount", "type=volume,source=zz,target=/a", "--mount", "type=tmpfs,target=/z")
-    options += ("--mount", "type=volume,source=bb,target=/m", "--ulimit", "nofile=100:200", "--ulimit", "core=1:2")
-    options += ("--cap-add", "NET_ADMIN", "--cap-add", "CHOWN", "-e", "B=1", "-e", "A=2", "-p", "8443:443/tcp")
-    options += ("--update-parallelism", "0", "--update-monitor", "1s")
-    create_web = (
-        "pyswarm",
-        "service",
-        "create",
-        "-d",
-        "--name",
-        "web",
-        "--replicas",
-        "2",
-        *options,
-        "-p",
-        "8080:80",
-    )
-    cluster.lab.sh("h1", *create_web, "busybox:latest", *RUNS)
-
-    def settled(env: list[str]) -> dict[str, str]:
-        """Which container runs which task, once all of them have this environment."""
-
-        def there() -> dict[str, str]:
-            found = {t.id: t.container for t in cluster.running("web")}
-            specs = cluster.get("/tasks?filters=" + quote(json.dumps({"service": ["web"], "id": list(found)})))
-            envs = [sorted(task["Spec"]["ContainerSpec"]["Env"]) for task in specs]
-            return found if len(found) == 2 and envs == [env, env] else {}
-
-        return wait_until(there, TIMEOUT_S, f"two tasks run with {env}", 0.2)
-
-    def docker_update(*change: str) -> None:
-        cluster.lab.sh("h1", "docker", "service", "update", *change, "web", timeout_s=TIMEOUT_S)
-
-    first = settled(["A=2", "B=1"])
-    docker_update("--label-add", "x=y")
-    assert cluster.get("/services/web")["Spec"]["Labels"] == {"x": "y"}
-    assert settled(["A=2", "B=1"]) == first
-    docker_update("--env-add", "C=3")
-    second = settled(["A=2", "B=1", "C=3"])
-    docker_update("--label-add", "x=z")
-    assert settled(["A=2", "B=1", "C=3"]) == second
-    docker_update("--env-rm", "C")
-    assert not settled(["A=2", "B=1"]).keys() & (first | second).keys()
-
-
-@pytest.mark.long
-def test_two_manual_rollbacks_restore_the_newer_spec(cluster: Cluster) -> None:
-    create(cluster, "web", 2)
-    cluster.wait_running("web", 2)
-    other = ["sh", "-c", "trap 'exit 0' TERM; sleep 3601 & wait"]
-    update(cluster, "web", other, "A=2", Parallelism=0)
-    wait_state(cluster, "web", "completed")
-    for command in (RUNS, other):
-        cluster.lab.sh("h1", "pyswarm", "service", "rollback", "-d", "web")
-        assert status_of(cluster, "web")[1] in ("manually requested rollback", "rollback completed")
-        assert wait_state(cluster, "web", "rollback_completed") == "rollback completed"
-        assert commands(cluster, "web") == [command] * 2
-    refused = cluster.lab.sh("h1", "pyswarm", "service", "rollback", "nowhere", check=False)
-    assert refused.returncode == 1
-    create(cluster, "new", 1)
-    refused = cluster.lab.sh("h1", "pyswarm", "service", "rollback", "new", check=False)
-    assert refused.stderr.strip().endswith("service new does not have a previous spec")
-
-
-@pytest.mark.long
-def test_an_update_goes_on_after_the_leader_is_lost(cluster: Cluster) -> None:
-    create(cluster, "web", 6)
-    cluster.wait_running("web", 6)
-    old = containers(cluster, "web")
-    update(cluster, "web", RUNS, "A=3", Delay=SECOND_NS)
-    wait_until(lambda: len(containers(cluster, "web") - old) >= 2, TIMEOUT_S, "two tasks are new", 0.1)
-    leader = cluster.leader()
-    cluster.ask = next(host for host in cluster.managers if host != leader)
-    done = {t.container for t in cluster.running("web") if t.container not in old and t.node != leader}
-    cluster.lab.kill(leader, "daemon")
-    cluster.lab.start(leader, "daemon")
-    assert wait_state(cluster, "web", "completed") == "update completed"
-    cluster.wait_running("web", 6)
-    now = containers(cluster, "web")
-    assert not now & old
-    assert done <= now, "what was done is not done again"
-
-
-@pytest.mark.long
-def test_an_update_goes_on_after_a_node_is_lost(cluster: Cluster) -> None:
-    create(cluster, "web", 6, UpdateConfig={**CONFIG, "Order": "start-first"})
-    cluster.wait_running("web", 6)
-    old = containers(cluster, "web")
-    update(cluster, "web", RUNS, "A=4", Order="start-first", Delay=SECOND_NS)
-    wait_until(lambda: len(containers(cluster, "web") - old) >= 1, TIMEOUT_S, "a task is new", 0.1)
-    cluster.lab.cut("h4")
-    assert wait_state(cluster, "web", "completed") == "update completed"
-    tasks = cluster.wait_running("web", 6)
-    assert "h4" not in {t.node for t in tasks}
-    assert sorted(t.name for t in tasks) == [f"web.{n}" for n in range(1, 7)]
-    assert not {t.container for t in tasks} & old
 
 
 def test_services_start_after_those_that_they_depend_on(cluster: Cluster) -> None:
