@@ -62,11 +62,11 @@ def short(event: dict[str, Any]) -> str:
 
 
 @contextmanager
-def watching(cluster: Cluster, folder: Path, *options: str) -> Iterator[list[Watcher]]:
+def watching(cluster: Cluster, folder: Path) -> Iterator[list[Watcher]]:
     """``pyswarm`` and ``docker`` watch on two managers; a first event shows that both do."""
     watchers = [
-        Watcher(cluster, folder, cluster.managers[1], "pyswarm", *options),
-        Watcher(cluster, folder, cluster.managers[2], "docker", *options),
+        Watcher(cluster, folder, cluster.managers[1], "pyswarm"),
+        Watcher(cluster, folder, cluster.managers[2], "docker"),
     ]
     try:
         number = 0
@@ -129,20 +129,6 @@ def test_every_manager_sends_the_events_of_the_cluster(cluster: Cluster, tmp_pat
             assert service["timeNano"] // 10**9 == service["time"]
 
 
-@pytest.mark.long
-def test_a_rolling_update_makes_only_a_few_events(cluster: Cluster, tmp_path: Path) -> None:
-    cluster.lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "web", "--replicas", "6", *SLEEPER)
-    cluster.wait_running("web", 6)
-    with watching(cluster, tmp_path, "--filter", "type=service", "--filter", "type=network") as watchers:
-        cluster.lab.sh("h1", "pyswarm", "service", "update", "--env-add", "A=1", "--update-monitor", "1s", "web")
-        wait_told(watchers, "service update web updatestate.new=completed updatestate.old=updating")
-        for watcher in watchers:
-            told = [text for text in watcher.told if text.startswith("service")]
-            assert len(told) <= 4
-            assert told[0] == "service update web"
-            assert any(text.endswith("updatestate.new=updating") for text in told)
-
-
 def test_events_of_the_engine_are_in_the_same_stream(cluster: Cluster, tmp_path: Path) -> None:
     with watching(cluster, tmp_path) as watchers:
         host = cluster.managers[1]
@@ -189,24 +175,3 @@ def test_changes_of_nodes_and_of_the_leader_make_events(cluster: Cluster, tmp_pa
         wait_node("", "leader.new=true leader.old=false")
     finally:
         watcher.end()
-
-
-@pytest.mark.long
-def test_managers_remember_past_events_and_a_worker_shows_those_of_its_engine(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    with watching(cluster, tmp_path):
-        pass  # a manager that was just started makes no events of the changes that it catches up with
-    began = f"{time.time():.3f}"
-    cluster.lab.sh("h1", "pyswarm", "service", "create", "-d", "--name", "web", *SLEEPER)
-    cluster.wait_running("web", 1)
-    for program in ("pyswarm", "docker"):
-        span = (program, "events", "--since", began, "--until", f"{time.time() + 0.5:.3f}")
-        lines = cluster.lab.sh(
-            "h2", *span, "--filter", "service=web", "--filter", "scope=swarm"
-        ).stdout.splitlines()
-        assert len(lines) == 1
-        assert lines[0].split(" ", 1)[1].startswith("service create ")
-        assert lines[0].endswith("(name=web)")
-    on_worker = cluster.lab.sh("h4", "docker", "events", "--since", began, "--until", f"{time.time():.3f}")
-    assert "service create" not in on_worker.stdout

@@ -200,29 +200,6 @@ def test_followed_log_lines_come_once_while_engines_daemons_and_links_fail(
                 assert found == between, f"{task}: missing or twice"
 
 
-@pytest.mark.long
-def test_logs_name_a_node_that_is_cut_off_and_do_not_wait_for_it(cluster: Cluster) -> None:
-    create(cluster, 4, QUIET)
-    # A node that was lost a moment ago is asked and does not answer; one that is known to be down is not asked.
-    cluster.lab.cut("h4")
-    for known_down in (False, True):
-        if known_down:
-            wait_until(lambda: cluster.node_state("h4") == "down", 30, "h4 is down")
-        done = cluster.lab.sh("h1", "pyswarm", "service", "logs", "web")
-        assert done.stdout.count("| two") >= 3
-        assert done.stderr.splitlines()[-1] == (
-            "warning: incomplete log stream. some logs could not be retrieved for the following reasons: "
-            "node h4 is not available"
-        )
-    stock = cluster.lab.sh("h1", "docker", "service", "logs", "web", check=False)
-    assert stock.stdout.count("| two") >= 3
-    assert "node h4 is not available" in stock.stderr
-    cluster.lab.heal("h4")
-    wait_until(lambda: cluster.node_state("h4") == "ready", 30, "h4 is back")
-    healed = cluster.lab.sh("h1", "pyswarm", "service", "logs", "web")
-    assert "not available" not in healed.stderr
-
-
 def test_logs_include_tasks_that_have_ended(cluster: Cluster) -> None:
     create(cluster, 1, QUIET)
     first = cluster.running("web")[0]

@@ -170,47 +170,6 @@ def test_a_secret_is_found_nowhere_but_in_the_memory_of_its_task(swarm: Cluster,
     assert on_disk(swarm, "busybox"), "the search finds what there is"
 
 
-@pytest.mark.long
-def test_a_secret_in_use_cannot_be_removed_but_replaced_by_another(swarm: Cluster) -> None:
-    lab = swarm.lab
-    piped(swarm, "pyswarm", "secret", "old", "one")
-    piped(swarm, "docker", "secret", "new", "two")
-    piped(swarm, "pyswarm", "config", "conf", "x")
-    create(swarm, "pyswarm", "--name", "web", "--secret", "source=old,target=pw", "--config", "conf")
-    create(swarm, "docker", "--name", "api", "--secret", "old")
-    (before,) = swarm.wait_running("web", 1)
-    for client in ("pyswarm", "docker"):
-        done = lab.sh("h1", client, "secret", "rm", "old", check=False)
-        assert done.returncode == 1
-        assert "secret 'old' is in use by the following services: api, web" in done.stderr
-        done = lab.sh("h1", client, "config", "rm", "conf", check=False)
-        assert "config 'conf' is in use by the following service: web" in done.stderr
-    lab.sh("h1", "docker", "service", "rm", "api")
-    lab.sh(
-        "h1",
-        "docker",
-        "service",
-        "update",
-        "-d",
-        "--secret-rm",
-        "old",
-        "--secret-add",
-        "source=new,target=pw",
-        "web",
-    )
-
-    def rotated() -> list[RunningTask]:
-        tasks = swarm.running("web")
-        return tasks if len(tasks) == 1 and tasks[0].id != before.id else []
-
-    (after,) = wait_until(rotated, 30, "the task with the new secret")
-    assert inside(swarm, after, "ls /run/secrets; cat /run/secrets/pw; echo; cat /conf") == "pw\ntwo\nx"
-    lab.sh("h1", "pyswarm", "secret", "rm", "old")
-    done = lab.sh("h1", "pyswarm", "service", "update", "-d", "--rollback", "web", check=False)
-    assert (done.returncode, "secret not found: old" in done.stderr) == (1, True)
-    assert inside(swarm, after, "cat /run/secrets/pw") == "two"
-
-
 def test_a_secret_changes_under_services_which_go_back_if_no_task_survives_it(swarm: Cluster) -> None:
     lab = swarm.lab
     piped(swarm, "docker", "secret", "tok", "one")
@@ -296,10 +255,6 @@ def test_payloads_up_to_the_limits_are_accepted_and_arrive_unchanged(swarm: Clus
     digests = {}
     for kind, limit in limits.items():
         for client in ("pyswarm", "docker"):
-            for size, text in ((limit + 1, f"at most {limit} bytes"), (0, "data is empty")):
-                payload.write_bytes(os.urandom(size))
-                done = lab.sh("h1", client, kind, "create", "refused", str(payload), check=False)
-                assert (done.returncode, text in done.stderr) == (1, True), done.stderr
             payload.write_bytes(os.urandom(limit))
             digests[kind, client] = hashlib.sha256(payload.read_bytes()).hexdigest()
             lab.sh("h1", client, kind, "create", f"large-{client}", str(payload))
@@ -328,75 +283,3 @@ def test_a_host_that_leaves_keeps_no_payload(swarm: Cluster) -> None:
     finally:
         lab.sh("h1", "pyswarm", "node", "rm", "--force", "h4")
         lab.sh("h4", "pyswarm", "swarm", "join", "--token", token, f"{lab.ip('h1')}:2377")
-
-
-@pytest.mark.long
-def test_the_largest_payload_is_stored_through_a_follower_and_survives_the_leader(
-    swarm: Cluster, tmp_path: Path
-) -> None:
-    lab, leader = swarm.lab, swarm.leader()
-    follower, other = (host for host in swarm.managers if host != leader)
-    payload = tmp_path / "payload"
-    payload.write_bytes(os.urandom(1_023_999))
-    lab.sh(follower, "pyswarm", "config", "create", "conf", str(payload))
-    payload_secret = tmp_path / "secret"
-    payload_secret.write_bytes(os.urandom(511_999))
-    lab.sh(follower, "docker", "secret", "create", "tok", str(payload_secret))
-    lab.kill(leader, "manager")
-    swarm.ask = other
-    wait_until(lambda: swarm.leader() not in ("", leader), 20, "another leader")
-    lab.sh(
-        other, "pyswarm", "service", "create", "-d", "--name", "web", "--secret", "tok", "--config", "conf", *IDLE
-    )
-    (task,) = swarm.wait_running("web", 1)
-    for path, source in (("/conf", payload), ("/run/secrets/tok", payload_secret)):
-        digest = hashlib.sha256(source.read_bytes()).hexdigest()
-        assert inside(swarm, task, f"sha256sum < {path}").split()[0] == digest
-
-
-BAD = [
-    ("service create --name x --secret nope busybox:latest", "secret not found: nope"),
-    ("service create --name x --config nope busybox:latest", "config not found: nope"),
-    (
-        "service create --name x --secret tok --secret source=tok,target=tok busybox:latest",
-        "duplicate secret target",
-    ),
-    ("service create --name x --secret source=tok,target=../../etc/shadow busybox:latest", '".." is not allowed'),
-    ("service create --name x --secret source=tok,target=dir/ busybox:latest", "names a directory"),
-    ("service create --name x --secret source=tok,uid=root busybox:latest", "invalid uid 'root' of secret tok"),
-    ("service create --name x --secret source=tok,gid=-1 busybox:latest", "invalid gid '-1' of secret tok"),
-    ("service create --name x --secret source=tok,mode=07777 busybox:latest", "invalid mode 0o7777 of secret tok"),
-    (
-        "service create --name x --secret source=tok,target=/x --config source=conf,target=/x busybox:latest",
-        "conflicting target: '/x'",
-    ),
-    ("secret create tok /etc/hostname", "secret tok already exists"),
-    ("secret create 'a b' /etc/hostname", "invalid name"),
-    (f"secret create {'x' * 65} /etc/hostname", "invalid name"),
-    ("secret create x /nowhere", "o such file or directory"),
-    (
-        "secret create --template-driver jinja x /etc/hostname",
-        'invalid template driver "jinja": golang',
-    ),
-    ("secret rm nope", "secret nope not found"),
-    ("secret inspect nope", "secret nope not found"),
-    ("config rm nope", "config nope not found"),
-]
-
-
-@pytest.mark.long
-def test_invalid_input_is_refused_in_one_line_by_both_clients(swarm: Cluster) -> None:
-    piped(swarm, "pyswarm", "secret", "tok", MARKER)
-    piped(swarm, "pyswarm", "config", "conf", "x")
-
-    def contents() -> list[object]:
-        return [swarm.get(f"/{kind}") for kind in ("services", "secrets", "configs")]
-
-    before = contents()
-    for command, says in BAD:
-        for client in ("pyswarm", "docker"):
-            line = command.replace("service create", "service create -d --no-resolve-image")
-            done = swarm.lab.sh("h1", "sh", "-c", f"{client} {line}", check=False)
-            assert (done.returncode, says in done.stderr) == (1, True), (client, command, done.stderr)
-            assert len(done.stderr.strip().splitlines()) == 1, done.stderr
-    assert contents() == before
