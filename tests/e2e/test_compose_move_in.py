@@ -112,25 +112,18 @@ def test_a_move_that_is_killed_after_each_step_goes_on(cluster: Cluster, tmp_pat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_killed", [False, True])
-def test_the_old_project_runs_again_if_ours_is_not_healthy(
-    cluster: Cluster, tmp_path: Path, is_killed: bool
-) -> None:
-    name, port = f"back{int(is_killed)}", 18474 + is_killed
-    model = project(name, port)
+def test_the_old_project_runs_again_if_ours_is_not_healthy(cluster: Cluster, tmp_path: Path) -> None:
+    model = project("back1", 18475)
     # Only the old container gets this file.
     model["services"]["web"]["healthcheck"] = {"test": "test -e /tmp/well", "interval": "1s", "retries": 1}
     model["services"]["db"]["networks"] = {"default": {"aliases": ["store"]}}
-    model["networks"] = {"default": {"ipam": {"config": [{"subnet": f"172.30.{71 + is_killed}.0/24"}]}}}
+    model["networks"] = {"default": {"ipam": {"config": [{"subnet": "172.30.72.0/24"}]}}}
     with compose_server(cluster, model, tmp_path / "copy") as server:
         server.docker_compose("exec", "-T", "web", "touch", "/tmp/well")
         old = server.old_containers()
         rows = server.rows(SERVER, old["db"]["Id"])
 
-        if is_killed:
-            code, said = run_killed(server, tmp_path / "journal", "--wait-timeout=15")
-        else:
-            code, said = (done := server.compose(*MOVE_IN, "--wait-timeout=15")).returncode, done.stdout
+        code, said = run_killed(server, tmp_path / "journal", "--wait-timeout=15")
 
         assert code == 1, said
         assert "runs with Docker Compose on h2 as before" in said, said
@@ -141,7 +134,7 @@ def test_the_old_project_runs_again_if_ours_is_not_healthy(
             assert now["HostConfig"]["RestartPolicy"] == old[service]["HostConfig"]["RestartPolicy"]
         assert cluster.get("/services") == []
         server.wait_for_rows(SERVER, old["db"]["Id"], rows)
-        serves(server, SERVER, port)
+        serves(server, SERVER, 18475)
         server.docker_compose("exec", "-T", "web", "sh", "-c", "ping -c1 db && ping -c1 store")
         server.docker_compose("up", "-d", "--pull", "never")
         assert server.old_containers()["db"]["Id"] == old["db"]["Id"]

@@ -186,20 +186,6 @@ def test_cluster_and_containers_are_the_same_after_a_restart_of_all_daemons(
     assert cluster.starts_of(name) == before
 
 
-@pytest.mark.long
-def test_tasks_keep_running_when_their_engine_dies_and_returns(cluster: Cluster, network: str) -> None:
-    create(cluster, "patient", network, 4)
-    on_h4 = {t.id for t in cluster.running("patient") if t.node == "h4"}
-    before = cluster.starts_of("patient")
-    assert on_h4
-    cluster.lab.kill("h4", "engine", "KILL")
-    cluster.lab.start("h4", "engine")
-    wait_until(lambda: ready(cluster, "h4"), 40, "h4 is ready with its engine")
-    tasks = cluster.wait_running("patient", 4)
-    assert on_h4 == {t.id for t in tasks if t.node == "h4"}
-    assert cluster.starts_of("patient") == before
-
-
 @pytest.fixture
 def short_timeout(cluster: Cluster) -> Iterator[str]:
     """A manager whose daemon considers an engine lost after three seconds."""

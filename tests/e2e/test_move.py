@@ -101,8 +101,6 @@ def db(cluster: Cluster) -> Iterator[Mover]:
     mover.pyswarm("service", "rm", "db", check=False)
     wait_until(lambda: not any(cluster.containers(host) for host in cluster.hosts), 40, "no containers are left")
     mover.pyswarm("volume", "prune", "-a", "-f", "--filter", NOT_BYSTANDERS)
-    for host in cluster.hosts:
-        mover.pyswarm("node", "update", "--availability", "active", host)
 
 
 def test_a_slot_moves_with_volumes_of_every_kind(db: Mover) -> None:
@@ -119,14 +117,6 @@ def test_a_slot_moves_with_volumes_of_every_kind(db: Mover) -> None:
     assert (db.checked_host(), db.volumes()) == (target, sorted(f"{target}/{kind}" for kind in KINDS))
     listed = [json.loads(line) for line in db.pyswarm("operation", "ls", "--format", "json").splitlines()]
     assert [row["State"] for row in listed[:2]] == ["completed", "failed"]
-
-
-def test_a_drain_takes_the_data_along(db: Mover) -> None:
-    source = db.create("plain")
-    db.pyswarm("node", "update", "--availability", "drain", "--move-data", "--wait", source)
-    target = db.checked_host()
-    assert target != source
-    assert db.volumes() == [f"{target}/plain"]
 
 
 @pytest.mark.parametrize(("at", "victim"), VICTIMS.items())

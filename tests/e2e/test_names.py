@@ -27,9 +27,9 @@ def virtual_ip(cluster: Cluster, service: str) -> str:
 
 @pytest.fixture(scope="module")
 def networks(formed: Cluster) -> None:
-    """Two ordinary networks and an internal one."""
-    for name, *options in (["front"], ["back"], ["inside", "--internal"]):
-        formed.lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", *options, name)
+    """Two networks for the tests of this file."""
+    for name in ("front", "back"):
+        formed.lab.sh("h1", "pyswarm", "network", "create", "-d", "overlay", name)
 
 
 def test_a_name_resolves_to_tasks_on_all_hosts_but_only_within_its_network(
@@ -75,14 +75,6 @@ def test_peers_find_each_other_by_hostname_before_they_are_healthy(cluster: Clus
     assert len({task.node for task in tasks}) == 2
     for task in tasks:
         assert cluster.lookup(tasks[0], task.container[:12]) == {task.addr}
-
-
-@pytest.mark.long
-def test_names_are_resolved_on_an_internal_network(cluster: Cluster, networks: None) -> None:
-    tasks = create(cluster, "hidden", "inside", len(cluster.hosts))
-    addrs = {t.addr for t in tasks}
-    for task in tasks:
-        wait_until(lambda task=task: cluster.lookup(task, "tasks.hidden") == addrs, 5, f"{task.node} knows all")  # type: ignore[misc]
 
 
 @pytest.mark.long

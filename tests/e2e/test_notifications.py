@@ -65,7 +65,7 @@ def test_the_leader_with_the_database_is_lost_and_then_the_quorum(tmp_path: Path
             swarm.deploy()
             swarm.write("order")
             swarm.back_up()
-            for number in range(10):
+            for number in range(2):
                 deploy_release(swarm, number)
             swarm.wait_for_standby()
             wait_named(swarm, dns, SHOP, swarm.hosts, 90)

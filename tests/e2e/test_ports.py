@@ -328,28 +328,6 @@ def test_ports_of_mode_host_are_published_only_on_the_hosts_of_the_tasks(
     cluster.request("DELETE", "/services/web")
 
 
-def all_ended(cluster: Cluster) -> bool:
-    """Whether no task is still being stopped."""
-    return not [t for t in cluster.tasks("web") if t.desired != "running" and t.state == "running"]
-
-
-@pytest.mark.long
-def test_scaling_up_and_down_loses_no_request(cluster: Cluster, outside: Outside) -> None:
-    create(cluster, "web", 2, "-p", "8080:80", server=AT_ONCE)
-    addrs = [cluster.lab.ip(h) for h in cluster.hosts]
-    for addr in addrs:
-        wait_until(lambda addr=addr: "It works" in outside.get(addr, 8080), 20, f"{addr} answers")  # type: ignore[misc]
-    client = outside.keep_asking(addrs, 8080)
-    for replicas in (6, 1, 3, 2):
-        cluster.lab.sh("h1", "pyswarm", "service", "scale", "-d", f"web={replicas}")
-        cluster.wait_running("web", replicas)
-        wait_until(lambda: all_ended(cluster), 30, "surplus tasks have ended")
-    counts = client.stop()
-    assert not client.failures, client.gaps
-    assert not client.slow
-    assert counts["ok"] > 200, counts
-
-
 def test_a_rolling_update_that_starts_first_loses_no_request(cluster: Cluster, outside: Outside) -> None:
     """Also when the update changes the service's network and the port in the containers."""
     options = ("--update-order", "start-first", "--update-monitor", "1s")

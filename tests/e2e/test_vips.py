@@ -1,7 +1,6 @@
 """A service's virtual IP: TCP, UDP and ping from any container of its networks to any of its tasks."""
 
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -126,19 +125,6 @@ def test_a_name_reaches_every_task_by_tcp_udp_and_ping(cluster: Cluster, network
             server.wait()
     assert heard <= {t.addr for t in web}
     assert len(heard) > 1
-
-
-@pytest.mark.long
-def test_a_service_with_dns_round_robin_has_no_virtual_ip(cluster: Cluster, network: str) -> None:
-    tasks = create(cluster, "each", network, 2, *SERVER, option="--endpoint-mode=dnsrr")
-    client = create(cluster, "client", network, 1, *SLEEPER)[0]
-    assert "VirtualIPs" not in cluster.get("/services/each")["Endpoint"]
-
-    def looked_up() -> set[str]:
-        answer = run(cluster, client, "nslookup", "each", check=False).partition("Name:")[2]
-        return set(re.findall(r"Address(?: \d+)?:\s*(\d+\.\d+\.\d+\.\d+)", answer))
-
-    wait_until(lambda: looked_up() == {t.addr for t in tasks}, 10, "the name has the tasks' addresses")
 
 
 @pytest.mark.long

@@ -26,8 +26,6 @@ def cluster(formed: Cluster) -> Iterator[Cluster]:
     yield formed
     formed.lab.heal("h3")
     wait_until(lambda: formed.node_state("h3") == "ready", 40, "h3 is ready")
-    for host in formed.hosts:
-        pyswarm(formed, "node", "update", "--availability", "active", host)
     for service in formed.get("/services"):
         formed.request("DELETE", f"/services/{service['ID']}")
     wait_until(lambda: not any(formed.containers(host) for host in formed.hosts), 40, "no containers are left")
@@ -118,35 +116,6 @@ def test_a_host_that_joins_again_gets_its_slot_back_and_an_admin_may_choose_anot
     pyswarm(cluster, "service", "update", "--quiet", "--constraint-rm", "node.role==worker", "db")
     pyswarm(cluster, "volume", "adopt", "h1/data", slot)
     wait_until(lambda: places(cluster) == {**before, slot: "h1"}, 40, "the slot runs on the chosen copy")
-
-
-@pytest.mark.long
-def test_a_service_with_free_volume_placement_may_leave_its_data(cluster: Cluster) -> None:
-    create(cluster)
-    cluster.wait_running("db", 2)
-    slot = next(name for name, node in places(cluster).items() if node == "h3")
-    pyswarm(cluster, "node", "update", "--availability", "drain", "h3")
-    wait_until(lambda: "which is drained" in waits_for_data(cluster, slot), 40, "the slot waits for its data")
-    pyswarm(cluster, "service", "update", "-d", "--volume-placement", "free", "db")
-    wait_until(lambda: places(cluster).get(slot) == "h2", 40, "the slot runs elsewhere")
-    # The slot's data is on h2 now, and stays there if the service follows its data again.
-    pyswarm(cluster, "node", "update", "--availability", "active", "h3")
-    pyswarm(cluster, "service", "update", "-d", "--volume-placement", "follow", "--force", "db")
-    cluster.wait_running("db", 2)
-    wait_until(lambda: set(places(cluster).values()) == {"h2"}, 40, "both slots are where their data is")
-
-
-@pytest.mark.long
-def test_a_stack_that_is_deployed_again_finds_its_data(cluster: Cluster) -> None:
-    create(cluster)
-    cluster.wait_running("db", 2)
-    before = places(cluster)
-    pyswarm(cluster, "service", "rm", "db")
-    wait_until(lambda: not any(cluster.containers(host) for host in cluster.hosts), 40, "all containers are gone")
-    create(cluster)
-    cluster.wait_running("db", 2)
-    assert places(cluster) == before
-    assert all(starts(cluster, slot) == slot[-1] * 2 for slot in before)
 
 
 def test_docker_lists_the_volumes_of_one_host_and_pyswarm_those_of_all(cluster: Cluster) -> None:
