@@ -7,9 +7,11 @@ import zlib
 from collections import Counter, deque
 from collections.abc import MutableMapping
 from typing import Any
+from unittest import mock
 
 import msgspec
 import structlog
+from pysyncobj.node import Node
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.manager.consensus.raft import Member
@@ -82,7 +84,9 @@ class World:
         logging = structlog.get_config()
         structlog.configure(processors=[self._logged], wrapper_class=structlog.make_filtering_bound_logger(20))
         try:
-            self.loop.run(self._main())
+            # The engine sends to its peers in the order of a set, and a string's hash differs between processes.
+            with mock.patch.object(Node, "__hash__", lambda node: zlib.crc32(node.id.encode())):
+                self.loop.run(self._main())
         except Violation:
             self.note("the world ends here")
         finally:
