@@ -2,14 +2,13 @@
 without a break. Meanwhile a host goes back to the previous release, and workers of both releases learn of each new
 service.
 
-These tests need a quiet machine, because a request that takes 5 s counts as failed.
+These tests need a quiet machine, because a host's tasks are replaced if its daemon is down for 15 s.
 """
 
 import time
 from collections import Counter
 
 import pytest
-from support.deadline import crowd
 from support.env import wait_until
 from support.lab import Lab
 from support.requester import Requester
@@ -24,8 +23,6 @@ from pyswarm.manager.consensus.state.entry import schema_of
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 LIMIT_S = 60.0
-#: The machine is busy if more processes than this share a processor.
-BUSY = 5
 #: A lookup waits this long for a daemon that restarts, as docs/reference/failures.md states.
 LOOKUP_TIMEOUT_S = 8
 #: A web server, and on each host a client that asks it by its name.
@@ -61,9 +58,7 @@ class Swarm:
         PREVIOUS.install()
         with PREVIOUS.daemons():
             lab.up(len(self.hosts))
-        # On a busy machine, a daemon needs more than the 15 s after which its node counts as down by default.
-        heartbeat = ("--dispatcher-heartbeat=40s",) if crowd() > BUSY else ()
-        lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"), *heartbeat)
+        lab.sh("h1", "pyswarm", "swarm", "init", "--advertise-addr", lab.ip("h1"))
         for host in self.managers[1:]:
             self._join(host, "manager")
         self._join(self.old_worker, "worker")
@@ -132,7 +127,7 @@ class Swarm:
         )
         print(report)
         assert requester.tally.good
-        assert self._tasks(asked) == before, "tasks were replaced"
+        assert self._tasks(asked) == before, f"tasks were replaced: {report}"
         assert lab.docker(host, "exec", self._client(host), "cat", "/run/secrets/word").stdout, "a secret is gone"
         if requester.tally.failed or (keeps_names and timed_out > down_s // LOOKUP_TIMEOUT_S):
             self._failures.append(report)
