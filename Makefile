@@ -125,13 +125,12 @@ test-upkeep: setup ## Restart, upgrade and prune engines, reload firewalls and c
 test-project: setup ## Move the Compose project in DIR into a swarm and out again, and compare what it observes
 	@$(PY) tests/before_after/run.py $(OPTIONS) $(DIR)
 
-SEEDS ?= 100
-FIRST ?= 1
+SEEDS ?= 120s
 sim: venv ## Run simulated clusters
-	@$(PY) tests/sim/run.py --seeds $(SEEDS) --first $(FIRST)
+	@PYSWARM_SEEDS=$(SEEDS) $(PY) -m pytest -m seeds tests/sim
 
 fuzz: setup ## Give malformed inputs to the code that reads untrusted files, requests, messages, templates and the host's own text
-	@$(PY) tests/fuzz/run.py $(if $(INPUTS),--inputs $(INPUTS)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
+	@PYSWARM_SEEDS=$(SEEDS) $(PY) -m pytest -m seeds tests/unit/tooling/test_fuzz.py
 
 mutants: ## Remove one safeguard at a time, and report each removal that its test does not notice
 	@deploy/setup.sh $(LONG_GROUPS)

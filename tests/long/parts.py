@@ -37,7 +37,6 @@ PATTERNS = {
 PROGRAMS = {
     "upgrade": [sys.executable, "tests/upgrade/run.py", "three-managers", "one-manager"],
     "upgrade-data": [sys.executable, "tests/upgrade/run.py", "volumes", "older-volumes", "restores"],
-    "fuzz": [sys.executable, "tests/fuzz/run.py"],
     "inject": [sys.executable, "tests/injection/run.py", "--seconds=600", "1", "2", "3"],
     "soak": [sys.executable, "tests/soak/run.py"],
     "upkeep": [sys.executable, "tests/upkeep/run.py"],
