@@ -1,7 +1,7 @@
 """Finds the causes (``causes.py``) of the texts that earlier releases have stored without any. Pure.
 
-No other module recognizes pyswarm's own messages, and only ``compatibility/old_causes.py`` asks this module. The
-texts here are copies that never change, and ``tests/golden/older_texts.json`` pins them.
+No other module recognizes pyswarm's own messages, and only ``compatibility/old_causes.py`` and the timeline ask
+this module. The texts here are copies that never change, and ``tests/golden/older_texts.json`` pins them.
 """
 
 import re
@@ -208,3 +208,8 @@ def is_lost_message(error: str) -> bool:
 def _has_any(text: str, phrases: Iterable[str]) -> bool:
     lowered = text.lower()
     return any(phrase in lowered for phrase in phrases)
+
+
+def timeline_changes(text: str) -> str:
+    """Returns ``TimelineEntry.changes`` for the text of an update that release 0.10 has recorded."""
+    return text.removeprefix("Changed: ")

@@ -21,8 +21,8 @@ RESTART: Final = "restart"
 
 #: The fields that are compared in another way, or that the managers fill in.
 _IGNORED_FIELDS = frozenset(
-    {"TaskTemplate", "ContainerSpec", "Pyswarm", "Image", "ImageKey", "ImageRebuilt", "BuildArchitecture"}
-    | {"PlacedWith", "Env", "Labels", "ForceUpdate"}
+    {"task_template", "container_spec", "pyswarm", "image", "image_key", "image_rebuilt", "build_architecture"}
+    | {"placed_with", "env", "labels", "force_update"}
 )
 _MAX_NAMES = 10
 _MAX_NAME_CHARS = 64
@@ -52,7 +52,7 @@ def spec_changes(old: ServiceSpec, new: ServiceSpec) -> list[SpecChange]:
     if _replicas(old) != _replicas(new):
         changes.append(SpecChange(REPLICAS, f"{_replicas(old)} -> {_replicas(new)}"))
     pairs = zip(_settings(old), _settings(new), strict=True)
-    others = {SpecChange(name.lower()) for (name, first), (_, second) in pairs if first != second}
+    others = {SpecChange(setting_name(name)) for (name, first), (_, second) in pairs if first != second}
     if variables := changed_names(_variables(old), _variables(new)):
         others.add(SpecChange("env", variables))
     if labels := changed_names(_labels(old), _labels(new)):
@@ -60,6 +60,11 @@ def spec_changes(old: ServiceSpec, new: ServiceSpec) -> list[SpecChange]:
     if old.task_template.force_update != new.task_template.force_update:
         others.add(SpecChange(RESTART))
     return changes + sorted(others)
+
+
+def setting_name(field: str) -> str:
+    """Returns the name of a field as options spell it: ``stop-grace-period`` for ``stop_grace_period_ns``."""
+    return field.removesuffix("_ns").removesuffix("_s").replace("_", "-")
 
 
 def first_settings(spec: ServiceSpec) -> list[SpecChange]:
@@ -118,10 +123,10 @@ def _labels(spec: ServiceSpec) -> dict[str, tuple[str | None, str | None]]:
 def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
     """Yields the name and the value of each setting that is told by its name alone, with defaults filled in."""
     template, endpoint = normalized(spec.task_template), spec.endpoint_spec or EndpointSpec()
-    yield "Mode", (spec.mode.kind, endpoint.mode or "vip")
-    yield "Ports", endpoint.ports
-    yield "UpdateConfig", spec.update_config or UpdateConfig()
-    yield "RollbackConfig", spec.rollback_config or UpdateConfig()
+    yield "mode", (spec.mode.kind, endpoint.mode or "vip")
+    yield "ports", endpoint.ports
+    yield "update_config", spec.update_config or UpdateConfig()
+    yield "rollback_config", spec.rollback_config or UpdateConfig()
     for part in (template, template.container_spec, template.pyswarm, spec.pyswarm):
-        fields = zip(part.__struct_encode_fields__, msgspec.structs.astuple(part), strict=True)
+        fields = zip(part.__struct_fields__, msgspec.structs.astuple(part), strict=True)
         yield from ((name, value) for name, value in fields if name not in _IGNORED_FIELDS)

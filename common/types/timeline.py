@@ -2,9 +2,9 @@
 
 from datetime import datetime, timedelta
 from enum import StrEnum
-from typing import Final
+from typing import Annotated, Final
 
-from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.base import EPOCH, Object, Since
 
 #: For how long the managers keep the timeline's entries, as long as they fit into ``MAX_TIMELINE_BYTES``.
 TIMELINE_PERIOD: Final = timedelta(days=30)
@@ -66,6 +66,10 @@ class TimelineEntry(Object, frozen=True):
     deployment: int = 0
     #: Whether a problem is only a warning.
     is_warning: bool = False
+    #: What an update has changed, and the deployment to which ``deployment`` is a rollback. These need no gate, as
+    #: every manager keeps an entry as it was encoded.
+    changes: Annotated[str, Since(11)] = ""
+    rollback_to: Annotated[int, Since(11)] = 0
 
     @property
     def last_at(self) -> datetime:

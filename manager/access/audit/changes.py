@@ -8,15 +8,31 @@ import msgspec
 
 from pyswarm.common.causes import UpdateCause
 from pyswarm.common.docker.secret_versions import file_of
-from pyswarm.common.services.spec_changes import SpecChange, changed_names, first_settings, spec_changes
+from pyswarm.common.services.spec_changes import (
+    SpecChange,
+    changed_names,
+    first_settings,
+    setting_name,
+    spec_changes,
+)
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Cluster, Config, Network, Node, Object, Secret, Service, Volume
+from pyswarm.common.volumes.settings import SETTINGS
 from pyswarm.manager.consensus.state import Stored, Transaction
 from pyswarm.manager.consensus.state.entry import KINDS
 
 MAX_CHANGES_CHARS = 400
 #: The settings of a node whose values are told.
 _NODE_CHOICES = ("availability", "role")
+#: The fields that only group settings.
+_GROUPS = ("pyswarm", "https", "raft", "ca", "policy")
+#: The options that are not named after their fields.
+_OPTIONS = {setting.field: setting.name for setting in SETTINGS} | {
+    "heartbeat_period_ns": "dispatcher-heartbeat", "node_cert_expiry_ns": "cert-expiry", "allowed": "allow",
+    "nodes": "allow-on", "auto_lock_managers": "autolock", "keep_old_snapshots": "max-snapshots",
+    "trusted_proxies": "trusted-proxy", "external_cas": "external-ca", "is_synchronous": "standby",
+    "backups_off": "backup-every",
+}  # fmt: skip
 
 
 def main_change(tx: Transaction, kind: str) -> tuple[Stored | None, Stored | None]:
@@ -42,7 +58,7 @@ def changes_of(old: Stored | None, new: Stored | None) -> list[SpecChange]:
     if isinstance(old, Cluster) and isinstance(new, Cluster):
         return [*_differing_settings(old.spec, new.spec), *_rotated_keys(old, new)]
     if isinstance(old, Volume) and isinstance(new, Volume):
-        return list(_differing_settings(old.settings, new.settings))
+        return list(dict.fromkeys(_differing_settings(old.settings, new.settings)))
     if isinstance(old, Node | Network | Secret | Config) and isinstance(new, type(old)):
         return list(_differing_settings(old.spec, new.spec))
     return []
@@ -80,14 +96,13 @@ def _differing_settings(old: Object, new: Object) -> Iterator[SpecChange]:
         before, after = getattr(old, field.name), getattr(new, field.name)
         if before == after:
             continue
-        if field.name == "pyswarm":
+        if field.name in _GROUPS:
             yield from _differing_settings(before, after)
         elif field.name == "labels":
             yield SpecChange("labels", changed_names(before, after))
         else:
-            yield SpecChange(
-                field.encode_name.lower(), f"{before} -> {after}" if field.name in _NODE_CHOICES else ""
-            )
+            name = _OPTIONS.get(field.name) or setting_name(field.name)
+            yield SpecChange(name, f"{before} -> {after}" if field.name in _NODE_CHOICES else "")
 
 
 def _rotated_keys(old: Cluster, new: Cluster) -> Iterator[SpecChange]:

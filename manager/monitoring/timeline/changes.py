@@ -9,6 +9,7 @@ from pyswarm.common.docker.labels import CRONJOB_ENABLE_LABEL, CRONJOB_SCALEDOWN
 from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.services.spec_changes import REPLICAS, RESTART, SpecChange
 from pyswarm.common.types import Service
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.timeline import TimelineEntry, TimelineKind
 from pyswarm.manager.access.audit.changes import changes_of, in_words, main_change
 from pyswarm.manager.access.users.visibility import stack_of
@@ -47,6 +48,7 @@ def _entry_of(
     else:
         return
     stack = stack_of(obj, tx.view)
+    deployment = _announced(tx, stack, user)
     yield TimelineEntry(
         id=f"{obj.id}/{tx.view.index}",
         kind=TimelineKind.CHANGE,
@@ -59,7 +61,9 @@ def _entry_of(
         # A user must not learn what a service had before it came into the user's stack.
         stacks=tuple(dict.fromkeys((stack, stack_of(old or obj, tx.view)))),
         nodes=(name_of(obj),) if kind == "node" else (),
-        deployment=_announced_number(tx, stack, user),
+        deployment=deployment.number if deployment else 0,
+        rollback_to=deployment.note.rollback_to if deployment else 0,
+        changes=in_words(changes) if action == "update" else "",
     )
 
 
@@ -75,9 +79,7 @@ def _is_routine(service: Service, changes: list[SpecChange], *, is_update: bool)
     return is_update and CRONJOB_ENABLE_LABEL in labels and not others
 
 
-def _announced_number(tx: Transaction, stack: str, user: str) -> int:
-    """Returns the number of the deployment that the user's client is applying to the stack, or 0."""
-    if not is_announced(tx.view, stack, tx.now):
-        return 0
-    deployment = history_of(tx.view, stack)[-1]
-    return deployment.number if deployment.user == user else 0
+def _announced(tx: Transaction, stack: str, user: str) -> Deployment | None:
+    """Returns the deployment that the user's client is applying to the stack, or None."""
+    deployment = history_of(tx.view, stack)[-1] if is_announced(tx.view, stack, tx.now) else None
+    return deployment if deployment is not None and deployment.user == user else None

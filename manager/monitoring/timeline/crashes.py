@@ -21,7 +21,13 @@ from pyswarm.common.types.timeline import TimelineEntry, TimelineKind
 from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.timeline import Timeline
-from pyswarm.manager.monitoring.timeline.entries import MAX_NODES, MAX_TEXT_CHARS, SCHEDULED_GAP, recent_entries
+from pyswarm.manager.monitoring.timeline.entries import (
+    MAX_NODES,
+    MAX_TEXT_CHARS,
+    SCHEDULED_GAP,
+    is_repetition,
+    recent_entries,
+)
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 
 #: A restart delay of this length is a schedule.
@@ -53,10 +59,7 @@ def crash_entry(tx: Transaction, timeline: Timeline, task: Task) -> TimelineEntr
     is_interrupted = status.was_interrupted and TaskCause.DISCONNECTED not in status.causes
     reason = (node,) if is_interrupted else (str(_exit_code(status)), *sorted(status.causes))
     key = "/".join((task.service_id, *reason))
-    if (earlier := _series_of(tx, timeline, task, key)) is not None:
-        nodes = tuple(dict.fromkeys((*earlier.nodes, node)))[:MAX_NODES]
-        return replace(earlier, until=tx.now, count=earlier.count + 1, nodes=nodes)
-    return TimelineEntry(
+    entry = TimelineEntry(
         id=task.id,
         kind=TimelineKind.INTERRUPTION if is_interrupted else TimelineKind.CRASH,
         type="service",
@@ -68,14 +71,18 @@ def crash_entry(tx: Transaction, timeline: Timeline, task: Task) -> TimelineEntr
         nodes=(node,),
         task_id=task.id if _exit_code(status) is not None and not is_interrupted else "",
     )
+    if (earlier := _series_of(tx, timeline, task, entry)) is None:
+        return entry
+    nodes = tuple(dict.fromkeys((*earlier.nodes, node)))[:MAX_NODES]
+    return replace(earlier, until=tx.now, count=earlier.count + 1, nodes=nodes)
 
 
-def _series_of(tx: Transaction, timeline: Timeline, task: Task, key: str) -> TimelineEntry | None:
+def _series_of(tx: Transaction, timeline: Timeline, task: Task, crash: TimelineEntry) -> TimelineEntry | None:
     """Returns the entry of the crashes that the task's crash continues, or None if it begins a new series."""
     gap = timedelta(seconds=SERIES_GAP_S) if task.job_iteration is None else SCHEDULED_GAP
     recent = [*tx.timeline_entries.values(), *recent_entries(timeline, task.service_name, tx.now, gap)]
-    series = next((entry for entry in recent if entry.key == key), None)
-    if series is None or series.stacks != (stack_of(task, tx.view),):
+    series = next((entry for entry in recent if is_repetition(crash, entry)), None)
+    if series is None:
         return None
     changes = (entry for entry in recent if entry.kind == TimelineKind.CHANGE and entry.name == task.service_name)
     is_changed = any(series.at < change.at <= task.created_at for change in changes)

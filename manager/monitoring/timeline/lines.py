@@ -3,14 +3,16 @@
 - A user who is limited to stacks sees the entries of these stacks, and what has happened to nodes. An entry
   belongs to the stack that its object had at that time. Only admins see who has acted.
 - The changes that one user makes to a stack at once are one line, and so are the interruptions on one node.
+- Lines keep the order of their events even if the leader's clock was set back.
 - A line names the command for a crash's log only while that log is kept.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
 
+from pyswarm.common import older_texts
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.text import abridged
 from pyswarm.common.types import User
@@ -44,12 +46,33 @@ def is_about(entry: TimelineEntry, name: str, user: User | None) -> bool:
 
 
 def lines_of(
-    entries: Iterable[TimelineEntry], user: User | None, view: View, since: datetime, now: datetime
+    entries: Sequence[TimelineEntry], user: User | None, view: View, since: datetime, now: datetime
 ) -> list[TimelineLine]:
-    """Returns the lines for those of the entries that reach into the time after ``since``, the oldest first."""
-    recent = sorted((entry for entry in entries if entry.is_open or entry.last_at >= since), key=lambda e: e.at)
+    """Returns the lines for those of the entries that reach into the time after ``since``, the oldest first.
+    ``entries`` are in the order of their last writes.
+    """
+    recent = [entry for entry in _in_order(entries, now) if entry.is_open or entry.last_at >= since]
     lines = [_line(group[0], view, now) if len(group) == 1 else _joined(group) for group in _grouped(recent)]
     return lines if user is None or user.role == "admin" else [replace(line, user="") for line in lines]
+
+
+def _in_order(entries: Sequence[TimelineEntry], now: datetime) -> list[TimelineEntry]:
+    """Returns the entries, which are in the order of their last writes, in the order of their beginnings. No entry
+    begins after its own end or after a later write, and none lies in the future.
+    """
+    keyed, corrections = [], 0
+    latest = next_write = now
+    for position, entry in reversed(list(enumerate(entries))):
+        # A problem and the beginning of an outage are dated back, and say nothing about the time of their write.
+        if entry.kind != TimelineKind.PROBLEM and not (entry.is_open and entry.until is None):
+            corrections += entry.last_at > next_write
+            latest, next_write = min(latest, entry.last_at), entry.last_at
+        at = min(entry.at, entry.last_at)
+        shown = replace(entry, at=at)
+        if entry.last_at > now:
+            shown = replace(entry, at=min(at, latest), until=entry.until and latest)
+        keyed.append(((min(at, latest), -corrections, at, position), shown))
+    return [entry for _, entry in sorted(keyed)]
 
 
 def _grouped(entries: Sequence[TimelineEntry]) -> list[list[TimelineEntry]]:
@@ -80,7 +103,7 @@ def _joins(group: Sequence[TimelineEntry], entry: TimelineEntry) -> bool:
     if number and entry.deployment:
         return number == entry.deployment
     is_repeated = any((other.type, other.name) == (entry.type, entry.name) for other in group)
-    return (entry.at - group[-1].at).total_seconds() <= _PAUSES_S[entry.kind] and not is_repeated
+    return abs(entry.at - group[-1].at).total_seconds() <= _PAUSES_S[entry.kind] and not is_repeated
 
 
 def _line(entry: TimelineEntry, view: View, now: datetime) -> TimelineLine:
@@ -88,7 +111,7 @@ def _line(entry: TimelineEntry, view: View, now: datetime) -> TimelineLine:
     if entry.kind in (TimelineKind.CRASH, TimelineKind.INTERRUPTION):
         remarks.append(f"on {abridged(entry.nodes, _MAX_NODES_NAMED)}")
     if entry.deployment:
-        remarks.append(f"deployment {entry.deployment}")
+        remarks.append(f"deployment {entry.deployment}{_rollback_remark(entry)}")
     task_id = entry.task_id if _has_log(entry, view, now) else ""
     return TimelineLine(
         time=entry.at,
@@ -105,6 +128,10 @@ def _line(entry: TimelineEntry, view: View, now: datetime) -> TimelineLine:
         task_id=task_id,
         command=_log_command(task_id, view) if task_id else "",
     )
+
+
+def _rollback_remark(entry: TimelineEntry) -> str:
+    return f", a rollback to {entry.rollback_to}" if entry.rollback_to else ""
 
 
 def _log_command(task_id: str, view: View) -> str:
@@ -130,12 +157,15 @@ def _joined(group: Sequence[TimelineEntry]) -> TimelineLine:
         text = f"{first.text}: {abridged(sorted(entry.name for entry in group), _MAX_NAMED)}"
         node = first.nodes[0]
         return TimelineLine(time=first.at, kind=first.kind, type="node", name=node, nodes=(node,), text=text)
-    stack, number = first.stacks[0], max(entry.deployment for entry in group)
+    stack, numbered = first.stacks[0], max(group, key=lambda entry: entry.deployment)
+    title = (
+        f"Deployment {numbered.deployment}{_rollback_remark(numbered)}" if numbered.deployment else "Deployment"
+    )
+    describe = _part
+    if not numbered.deployment and all(entry.key == "remove" for entry in group):
+        title, describe = "Removed", _short_name
     # The services come first, as the line may be cut.
-    parts = [_part(entry, stack) for entry in sorted(group, key=lambda entry: entry.type != "service")]
-    title = f"Deployment {number}" if number else "Deployment"
-    if not number and all(entry.key == "remove" for entry in group):
-        title, parts = "Removed", [part.removeprefix("-") for part in parts]
+    parts = [describe(entry, stack) for entry in sorted(group, key=lambda entry: entry.type != "service")]
     return TimelineLine(
         time=first.at,
         kind=TimelineKind.DEPLOYMENT,
@@ -147,10 +177,13 @@ def _joined(group: Sequence[TimelineEntry]) -> TimelineLine:
     )
 
 
+def _short_name(entry: TimelineEntry, stack: str) -> str:
+    name = entry.name.removeprefix(f"{stack}_")
+    return name if entry.type == "service" else f"{entry.type} {name}"
+
+
 def _part(entry: TimelineEntry, stack: str) -> str:
     """Returns one change of a deployment as the history writes it: ``+web``, ``-web`` or ``web (env PORT)``."""
-    name = entry.name.removeprefix(f"{stack}_")
-    name = name if entry.type == "service" else f"{entry.type} {name}"
     if entry.key == "update":
-        return f"{name} ({entry.text.partition(': ')[2]})"
-    return f"{'+' if entry.key == 'create' else '-'}{name}"
+        return f"{_short_name(entry, stack)} ({entry.changes or older_texts.timeline_changes(entry.text)})"
+    return f"{'+' if entry.key == 'create' else '-'}{_short_name(entry, stack)}"

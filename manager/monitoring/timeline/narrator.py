@@ -1,9 +1,9 @@
 """Adds to a transaction the timeline's entries for what the transaction changes. Pure.
 
-- A host is lost when its node goes down, and has returned when the node is ready. If it is lost again soon, the
-  same entry counts that.
+- A host is lost when its node goes down, and has returned when the node is ready. If it is soon lost again in the
+  same way, the same entry counts that.
 - A failover or restore has one entry from its beginning to its end. Its parts have none.
-- The failed backups of the same data are one entry.
+- The failed backups of the same data with the same error are one entry.
 """
 
 from collections.abc import Iterator
@@ -26,6 +26,7 @@ from pyswarm.manager.monitoring.timeline.crashes import crash_entry, has_crashed
 from pyswarm.manager.monitoring.timeline.entries import (
     MAX_TEXT_CHARS,
     SCHEDULED_GAP,
+    is_repetition,
     recent_entries,
 )
 from pyswarm.manager.resources.volume_records.ownership import stacks_in
@@ -97,9 +98,13 @@ def _host_loss(tx: Transaction, timeline: Timeline, old: Node, new: Node | None)
     loss = timeline.open_entries(TimelineKind.HOST_LOSS).get(old.id)
     if loss is not None and (new is None or new.status.state is NodeState.READY):
         outcome = "removed" if new is None else "returned"
-        yield replace(loss, text=f"{loss.text}, and {outcome}", until=tx.now, is_open=False)
+        yield replace(loss, text=_with_outcome(loss.text, outcome), until=tx.now, is_open=False)
     elif loss is None and new is not None and new.status.state is NodeState.DOWN:
         yield _lost(tx, timeline, old, new)
+
+
+def _with_outcome(loss: str, outcome: str) -> str:
+    return f"{loss}, and {outcome}"
 
 
 def _lost(tx: Transaction, timeline: Timeline, old: Node, new: Node) -> TimelineEntry:
@@ -112,9 +117,10 @@ def _lost(tx: Transaction, timeline: Timeline, old: Node, new: Node) -> Timeline
         text = "Lost its Docker Engine"
     tasks = (task for task in tx.view.tasks.by_node(new.id) if not task.status.state.ended)
     affected = affected_by_name(tx.view.services.get(task.service_id) for task in tasks)
-    for earlier in recent_entries(timeline, name, tx.now, _FLAPPING_GAP):
-        if earlier.kind == TimelineKind.HOST_LOSS and earlier.key == new.id:
-            return replace(earlier, text=text, until=tx.now, is_open=True, count=earlier.count + 1)
+    losses = (entry for entry in recent_entries(timeline, name, tx.now, _FLAPPING_GAP) if entry.key == new.id)
+    if (earlier := next(losses, None)) is not None and earlier.text == _with_outcome(text, "returned"):
+        affected |= earlier.affected
+        return replace(earlier, text=text, until=tx.now, is_open=True, count=earlier.count + 1, affected=affected)
     return TimelineEntry(
         id=f"{new.id}/{tx.view.index}/loss",
         kind=TimelineKind.HOST_LOSS,
@@ -149,10 +155,11 @@ def _recovery(tx: Transaction, timeline: Timeline, op: Operation, user: str) -> 
 
 def _failed_backup(tx: Transaction, timeline: Timeline, op: Operation) -> TimelineEntry:
     entry = _about_data(tx, op, TimelineKind.FAILED_BACKUP, "/".join((op.spec.kind, *sorted(op.causes))))
+    entry = replace(entry, text=one_line(f"{capitalized(op.spec.kind)} failed: {op.error}", MAX_TEXT_CHARS))
     for earlier in recent_entries(timeline, entry.name, tx.now, SCHEDULED_GAP):
-        if (earlier.key, earlier.stacks) == (entry.key, entry.stacks):
+        if is_repetition(entry, earlier):
             return replace(earlier, until=tx.now, count=earlier.count + 1)
-    return replace(entry, text=one_line(f"{capitalized(op.spec.kind)} failed: {op.error}", MAX_TEXT_CHARS))
+    return entry
 
 
 def _about_data(tx: Transaction, op: Operation, kind: TimelineKind, key: str) -> TimelineEntry:
