@@ -57,21 +57,23 @@ def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) ->
     by_slot = defaultdict(list)
     for task in ordered:
         by_slot[task.get("Slot") or task.get("NodeID")].append(task)
-    slots = (_slot(of_slot, up_to_date, started_at) for of_slot in by_slot.values())
+    left = max((_version(task) for task in ordered if task["ID"] not in up_to_date), default=0)
+    slots = (_slot(of_slot, up_to_date, started_at, left) for of_slot in by_slot.values())
     made = [task for task in ordered if task["Pyswarm"].get("Reason") == "update"]
     history = made[-1]["Pyswarm"].get("History") if made else None
     return {"Slots": list(filter(None, slots)), "Change": history[0].get("Detail", "") if history else ""}
 
 
-def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any] | None:
+def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None, left: int) -> dict[str, Any] | None:
     """Returns the ``Old`` and the ``New`` task of one slot in a rolling update, given the slot's tasks from the
     oldest to the newest. ``up_to_date`` has the ids of the tasks with the service's current spec, and
-    ``started_at`` is when the update began.
+    ``started_at`` is when the update began. ``left`` is the newest ``SpecVersion`` of the other tasks.
 
     Returns None if no task of the slot is meant to run and the new task has not failed, as on a drained node.
     """
     outdated = [task for task in tasks if task["ID"] not in up_to_date]
-    old = _current(outdated)
+    # An update that was rolled back may have left a task that is younger than the task which has run last.
+    old = _current(sorted(outdated, key=lambda task: datetime.fromisoformat(task["Status"]["Timestamp"])))
     # An earlier update may have had the same spec, and left its tasks in the history.
     since = tasks.index(outdated[-1]) if outdated else 0
     attempts = []
@@ -83,11 +85,12 @@ def _slot(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> di
         return None
     if old and new and started_at and not is_wanted_running(old):
         is_history = _created_at(old) < _created_at(new) < datetime.fromisoformat(started_at)
-        if is_history:
+        has_failed_earlier = has_failed(old) and _version(old) < left and _created_at(new) < _created_at(old)
+        if is_history or has_failed_earlier:
             old = None
     return {
         "Slot": tasks[0].get("Slot"),
-        "Old": _shown(old, outdated[-2:]) if old else None,
+        "Old": _shown(old, [task for task in outdated[-2:] if _version(task) == _version(old)]) if old else None,
         "New": _shown(new, attempts) if new else None,
     }
 
@@ -114,6 +117,10 @@ def _shown(task: Task, attempts: list[Task]) -> dict[str, Any]:
         "Error": errors[-1] if errors and not is_running(task) else "",
         "WaitingFor": waits_for(task),
     }
+
+
+def _version(task: Task) -> int:
+    return task["Pyswarm"].get("SpecVersion", 0)
 
 
 def _created_at(task: Task) -> datetime:

@@ -17,13 +17,13 @@ The rules:
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.provision.plan import upgrade_order, why_quorum_needs
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import REBOOT_LABEL
+from pyswarm.common.types.status import ProblemKey
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, NodeSpec, Volume
@@ -193,7 +193,8 @@ def health_of(status: Any, volumes: Iterable[Volume]) -> Health:
     """Returns a summary of the swarm's health, from the response of ``GET /pyswarm/status`` and its volumes. The
     warning that a node is being rebooted is left out.
     """
-    problems = (problem for problem in status["Problems"] if not re.fullmatch("node/.+/reboot", problem["ID"]))
+    # A daemon of the previous release sends no ``Aspect``.
+    problems = (problem for problem in status["Problems"] if ProblemKey.decode(problem["ID"]).aspect != "reboot")
     tasks = status["Summary"]["Tasks"]
     return Health(
         {(problem["ID"], problem["Severity"]): problem["Title"] for problem in problems},

@@ -16,7 +16,7 @@ from pyswarm.common.docker.labels import (
     UPDATE_ORDER_LABEL,
 )
 from pyswarm.common.text import is_number
-from pyswarm.common.types import PortConfig, ServiceSpec, Task, UpdateConfig
+from pyswarm.common.types import PortConfig, Service, ServiceSpec, Task, UpdateConfig
 from pyswarm.common.types.task import MADE_BY_REBALANCE, MADE_BY_UPDATE
 
 START_FIRST: Final = "start-first"
@@ -73,15 +73,20 @@ def why_exclusive(task: Task) -> str:
     return ""
 
 
-def is_server(task: Task) -> bool:
-    """Returns whether the task takes requests, so that it can be observed when it is ready. That holds if
-    pyswarm's HTTPS proxy serves it under a domain, if its service publishes a port or lists one under ``expose``,
-    or if its container has both an exposed port and a health check.
+def serves_clients(owner: Service | Task) -> bool:
+    """Returns whether a service or a task is a server, which clients expect to run: it has a domain, publishes a
+    port, or lists a port under ``expose``.
     """
-    if task.domain_port is not None or declared_ports(task.ports, task.service_labels):
-        return True
-    # Many images expose a port that their workers do not use, so that alone says little.
-    return task.status.traits is not None and task.status.traits.has_checked_port
+    if isinstance(owner, Task):
+        return owner.domain_port is not None or bool(declared_ports(owner.ports, owner.service_labels))
+    return bool(owner.endpoint.domains or declared_ports(owner.endpoint.ports, owner.spec.labels))
+
+
+def is_server(task: Task) -> bool:
+    """Returns whether it can be observed when the task is ready: the task is a server, or its container has both
+    an exposed port and a health check. Many images expose a port that their workers do not use.
+    """
+    return serves_clients(task) or (task.status.traits is not None and task.status.traits.has_checked_port)
 
 
 def has_watched_ports(task: Task) -> bool:
@@ -92,7 +97,7 @@ def has_watched_ports(task: Task) -> bool:
     labels = task.service_labels
     if PROJECT_LABEL not in labels or HAS_SIDECARS_LABEL in labels or task.job_iteration is not None:
         return False
-    return task.domain_port is not None or bool(declared_ports(task.ports, labels))
+    return serves_clients(task)
 
 
 def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -> set[Port]:

@@ -151,12 +151,12 @@ class DeploymentInfo(Object, frozen=True):
     created_at: datetime = EPOCH
     user: str = ""
     #: The value of a ``DeploymentState``; or ``interrupted`` if its client has lost the lock before the end; or
-    #: ``replaced`` if the next deployment began while this one was starting.
+    #: ``replaced`` if the next deployment began while this one was starting; or ``awaiting promotion``.
     state: str = ""
     note: DeploymentNote = DeploymentNote()
     #: Whether ``compose rollback`` without a number returns to this deployment.
     is_rollback_target: bool = False
-    #: The IDs of the deployment's backups; empty unless all of them exist or are being stored.
+    #: The IDs of the backups that the next deployment has made; empty unless all exist or are being stored.
     backups: tuple[str, ...] = ()
     #: The time of the newest of those backups.
     backed_up_at: datetime | None = None

@@ -333,3 +333,8 @@ class Node(Object, frozen=True):
         live restore.
         """
         return self.status.engineless and self.description.engine.live_restore
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the node's containers still run, as far as the managers know."""
+        return self.status.state is not NodeState.DOWN or self.runs_on

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types.base import EPOCH, Object
-from pyswarm.common.types.status import Severity
+from pyswarm.common.types.status import ProblemKey, Severity
 
 #: The name of a special target, which gets no messages. Its URL is called each minute.
 HEARTBEAT = "heartbeat"
@@ -90,6 +90,11 @@ class Alert(Object, frozen=True):
     #: Whether the problem has come back after it was resolved.
     is_flapping: bool = False
     resolved_at: datetime | None = None
+
+    @property
+    def key(self) -> ProblemKey:
+        """The kind, subject and aspect of the problem."""
+        return ProblemKey.decode(self.id)
 
 
 class PendingAlert(Object, frozen=True):

@@ -2,7 +2,9 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Literal
+from typing import Literal, NamedTuple
+
+from msgspec.structs import force_setattr
 
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.image_checks import FailingCheck, ImageNotice
@@ -31,17 +33,86 @@ class Condition(StrEnum):
     DRAINED_AND_OFF = "drained and off"
 
 
+class ReplicaHealth(StrEnum):
+    """The state of one replica of a service. ``common/services/replicas.py`` has the rules."""
+
+    #: A task runs, is healthy and is not paused.
+    SERVING = "serving"
+    #: The task of a job runs.
+    RUNNING = "running"
+    #: The task has exited with 0, as it was meant to.
+    FINISHED = "finished"
+    #: The task before has exited with 0, and the next task waits for its restart delay.
+    AWAITING_RESTART = "awaiting restart"
+    #: The task gets on by itself. It is ``UNREADY`` once it is overdue to listen or to pass its health check.
+    STARTING = "starting"
+    UNREADY = "unready"
+    #: The task waits for the scheduler, for another service, or for the end of the task that it replaces.
+    WAITING = "waiting"
+    #: The task is kept stopped because of its data, for example during a restore.
+    HELD = "held"
+    #: No node can take the task. It is ``STRANDED`` if its version is not to blame, as after the loss of a host.
+    UNPLACED = "unplaced"
+    STRANDED = "stranded"
+    PAUSED = "paused"
+    #: The task has ended, is unhealthy or has lost its node. It has ``FAILED`` if it is not restarted.
+    FAILING = "failing"
+    FAILED = "failed"
+    #: The update has not reached the replica yet.
+    OUTDATED = "outdated"
+
+
+class ReplicaInfo(Object, frozen=True):
+    """A replica as the API shows it. ``slot`` is its number, or its node's ID for a global service."""
+
+    slot: str
+    state: ReplicaHealth
+    since: datetime
+    task_id: str
+
+
+class ServiceReplicas(Object, frozen=True):
+    """The replicas of one service."""
+
+    service_id: str
+    replicas: tuple[ReplicaInfo, ...]
+
+
+class ProblemKey(NamedTuple):
+    """What identifies a problem: its kind, its subject, and what is wrong with the subject.
+
+    ``subject_id`` is the ID of a node, service or volume, or else a name, such as that of a domain or ``leader``.
+    ``aspect``, such as ``disk``, is empty for the subject's main problem.
+    """
+
+    kind: str
+    subject_id: str
+    aspect: str = ""
+
+    @property
+    def id(self) -> str:
+        """The problem's ID, which never changes, as it is stored and users' scripts refer to it."""
+        return "/".join(self).removesuffix("/")
+
+    @classmethod
+    def decode(cls, problem_id: str) -> "ProblemKey":
+        """Returns the key for a record that has only the ID: a stored record, or a problem of release 0.10."""
+        return cls(*[*problem_id.split("/", 2), ""][:3])
+
+
 class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     """One problem that ``pyswarm status`` shows: a root cause, what it affects, and what to do about it.
 
-    ``id`` stays the same while the problem lasts. ``kind`` and ``name`` identify what is broken. An application's
+    ``id`` follows from ``key``, and stays the same while the problem lasts. An application's
     output belongs in ``detail`` and ``log``, as ``pyswarm support`` blanks just those two fields. From the other
     texts, such as ``cause``, it removes only known private values and patterns.
     """
 
-    id: str
+    id: str = ""
     severity: Severity
     kind: Literal["swarm", "node", "service", "volume", "network", "domain", "backup"]
+    subject_id: str = ""
+    aspect: str = ""
     name: str
     title: str
     since: datetime | None = None
@@ -59,6 +130,15 @@ class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     commands: tuple[str, ...] = ()
     #: The names of the services that the problem affects.
     affected: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        if not self.id:
+            force_setattr(self, "id", self.key.id)
+
+    @property
+    def key(self) -> ProblemKey:
+        """The problem's kind, subject and aspect."""
+        return ProblemKey(self.kind, self.subject_id, self.aspect)
 
 
 class ProblemSubject(Object, frozen=True):

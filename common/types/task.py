@@ -49,6 +49,10 @@ class TaskState(StrEnum):
 
 #: The ``reason`` of a task that an update or a rollback made.
 MADE_BY_UPDATE: Final = "update"
+#: The ``reason`` of a task that the restart policy made.
+MADE_BY_RESTART: Final = "restart"
+#: The ``event`` in a task's history with which the task was told to stop.
+STOPPED_EVENT: Final = "stopped"
 #: The ``reason`` of a task that is to take over from one on a busier node.
 MADE_BY_REBALANCE: Final = "rebalance"
 #: How much of a container's id engines' clients show.

@@ -24,6 +24,7 @@ from pyswarm.common.types import (
     TaskStatus,
     UpdateConfig,
 )
+from pyswarm.common.types.status import ServiceReplicas
 from pyswarm.gateway.docker_json import views
 from pyswarm.gateway.docker_json.specs import EXTRAS
 from pyswarm.gateway.docker_json.views import Json, extras, head, plain
@@ -191,8 +192,10 @@ def _domains(endpoint: Endpoint) -> Json:
     }
 
 
-def service(obj: Service, status: Json | None = None, defaults: bool = False) -> Json:
-    """Returns a service as Docker's JSON. ``status`` is its ``ServiceStatus``, if the client asked for that."""
+def service(
+    obj: Service, status: Json | None = None, defaults: bool = False, replicas: ServiceReplicas | None = None
+) -> Json:
+    """Returns a service as Docker's JSON, with its ``ServiceStatus`` and replicas if the client asked for them."""
     spec = service_spec(obj.spec, defaults)
     view = {**head(obj), "Spec": spec, "Endpoint": _endpoint(obj, spec)}
     if obj.previous_spec is not None:
@@ -218,6 +221,8 @@ def service(obj: Service, status: Json | None = None, defaults: bool = False) ->
     }
     if any(state.values()):
         view[EXTRAS] = {key: value for key, value in state.items() if value}
+    if replicas is not None:
+        view.setdefault(EXTRAS, {})["Replicas"] = msgspec.to_builtins(list(replicas.replicas))
     return view
 
 

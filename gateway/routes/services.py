@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from aiohttp import web
 
@@ -11,6 +11,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.security.registry_auth import AUTH_HEADER
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, Service, ServiceSpec, ServiceStatus
+from pyswarm.common.types.status import ServiceReplicas
 from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag, json_response, version_of
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json import service_views as views
@@ -70,19 +71,32 @@ def _shown(request: web.Request, view: Json) -> Json:
     return view if request[ASKED] >= _TEMPLATE_API else views.with_networks_beside(view)
 
 
+async def _replicas(request: web.Request, control: ControlClient, wanted: Filters) -> dict[str, ServiceReplicas]:
+    """Returns the replicas by service ID if the query has ``replicas``. A leader of the previous release refuses
+    the request, and the result is then empty.
+    """
+    if flag(request, "replicas"):
+        with suppress(InvalidArgument):
+            return {found.service_id: found for found in await control.list_replicas(wanted)}
+    return {}
+
+
 async def listing(request: web.Request) -> web.Response:
     """Lists the services. With ``status`` in the query, each service has its numbers of running and desired
-    tasks.
+    tasks, and with ``replicas`` the states of its replicas.
     """
     wanted = filters.parse(request.query.get("filters"), filters.SERVICES)
     control = await request.app[BACKEND].reader(request)
+    # In this order, a client that sees the replicas after a rollback also sees the rollback's status.
+    replicas = await _replicas(request, control, wanted)
     services = await control.list_services(wanted)
-    if not flag(request, "status"):
-        return json_response([_shown(request, views.service(service)) for service in services])
-    found = {status.service_id: status for status in await control.service_statuses(wanted)}
-    # A service that was created between the two requests has no task yet.
-    statuses = {s.id: views.service_status(found.get(s.id, ServiceStatus())) for s in services}
-    return json_response([_shown(request, views.service(s, statuses[s.id])) for s in services])
+    statuses = {}
+    if flag(request, "status"):
+        found = {status.service_id: status for status in await control.service_statuses(wanted)}
+        # A service that was created between the two requests has no task yet.
+        statuses = {s.id: views.service_status(found.get(s.id, ServiceStatus())) for s in services}
+    shown = (views.service(s, statuses.get(s.id), replicas=replicas.get(s.id)) for s in services)
+    return json_response([_shown(request, view) for view in shown])
 
 
 async def create(request: web.Request) -> web.Response:
@@ -102,12 +116,13 @@ async def create(request: web.Request) -> web.Response:
 
 async def inspect(request: web.Request) -> web.Response:
     """Shows a service. ``insertDefaults`` in the query adds default values if it is true, and removes some if it
-    is false.
+    is false. ``replicas`` adds the states of its replicas.
     """
     control = await request.app[BACKEND].control()
     service = await control.get_service(request.match_info["ref"])
+    replicas = await _replicas(request, control, {"id": [service.id]})
     defaults = flag(request, "insertDefaults")
-    view = views.service(service, defaults=defaults)
+    view = views.service(service, defaults=defaults, replicas=replicas.get(service.id))
     if "insertDefaults" in request.query and not defaults:
         view = views.without_defaults(view, service.spec)
     return json_response(_shown(request, view))

@@ -6,11 +6,13 @@ stale do not wait either, and any manager answers them.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from typing import cast
 
 from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Node, Object, RegistryAuth, Service, User
+from pyswarm.common.types import Node, Object, RegistryAuth, Service, User, timestamp
+from pyswarm.common.types.status import ReplicaInfo, ServiceReplicas
 from pyswarm.manager.access.audit import AuditTrail
 from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.access.users import UserActions, callers_view, may_use_logins, require_caller
@@ -27,6 +29,7 @@ from pyswarm.manager.control.registries import RegistryControl
 from pyswarm.manager.control.replies import encoded, list_reply, object_reply, page
 from pyswarm.manager.control.task_names import find_task
 from pyswarm.manager.resources.fileversions.present import find_file, history_of
+from pyswarm.manager.tasks.deployments.health import current_replicas
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -96,8 +99,9 @@ class Reads(ControlHandlers):
         """Returns one page of the objects of a kind that pass the filters, and the cursor for the next page. Most
         kinds are listed oldest first.
 
-        The kind ``service_status`` lists the numbers of each service's tasks. The kinds ``audit`` (the audit
-        trail), ``user`` and ``registry`` have no pages. The last two ignore filters, and are sorted by name.
+        The kind ``service_status`` lists the numbers of each service's tasks, and ``replicas`` the states of its
+        replicas. The kinds ``audit`` (the audit trail), ``user`` and ``registry`` have no pages. The last two
+        ignore filters, and are sorted by name.
         """
         kind = request.kind
         wanted = decode_filters(request.filters)
@@ -110,17 +114,27 @@ class Reads(ControlHandlers):
         # A filter must not tell the labels of a file of which the caller may know only the name.
         lists_external = kind in _FILES and "label" not in wanted
         view = with_external_files(self._store.view) if lists_external else callers_view(self._store.view)
-        counted = kind == "service_status"
-        found = filters.select(view, "service" if counted else kind, wanted)
+        found = filters.select(view, "service" if kind in ("service_status", "replicas") else kind, wanted)
 
         def encode(obj: Stored) -> bytes:
-            return encoded(status_of(view, cast(Service, obj)) if counted else self._shown(obj, caller))
+            if kind == "replicas":
+                return encoded(_replicas(view, cast(Service, obj), timestamp(self._clock.now())))
+            return encoded(
+                status_of(view, cast(Service, obj)) if kind == "service_status" else self._shown(obj, caller)
+            )
 
         objects, rest = page(found, request.after, encode)
         return pb.ListReply(objects=objects, next=rest)
 
     def _shown(self, obj: Object, caller: User | None) -> Object:
         return self._nodes.shown(obj) if isinstance(obj, Node) else as_seen_by(caller, obj, self._store.view)
+
+
+def _replicas(view: View, service: Service, now: datetime) -> ServiceReplicas:
+    replicas = sorted(current_replicas(view, service, now), key=lambda replica: replica.task.slot_key)
+    return ServiceReplicas(
+        service.id, tuple(ReplicaInfo(r.task.slot_name, r.state, r.since, r.task.id) for r in replicas)
+    )
 
 
 async def wait_until_readable(store: Store, raft: RaftLeadership, stale: bool) -> None:

@@ -24,6 +24,7 @@ from pyswarm.common.types import (
     VolumeInfo,
 )
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.status import ServiceReplicas
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import (
     BaseClient,
@@ -53,6 +54,10 @@ class ControlClient(BaseClient):
     async def service_statuses(self, filters: Filters | None = None) -> list[ServiceStatus]:
         """Returns the numbers of running, desired and completed tasks of each service that matches ``filters``."""
         return await self._list("service_status", filters, ServiceStatus)
+
+    async def list_replicas(self, filters: Filters | None = None) -> list[ServiceReplicas]:
+        """Returns the states of the replicas of each service that matches ``filters``."""
+        return await self._list("replicas", filters, ServiceReplicas)
 
     async def reach_engine(self, node_id: str) -> str:
         """Returns the URL of a Unix socket on the manager's host that is relayed to the Docker Engine of the node

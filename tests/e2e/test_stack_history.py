@@ -60,6 +60,8 @@ def shop(cluster: Cluster, tmp_path: Path) -> Iterator[Shop]:
     made.deploy("1")
     yield made
     cluster.lab.sh(cluster.ask, "pyswarm", "stack", "rm", "shop", check=False)
+    # The leader would keep the history for a while, and the next test would continue it.
+    cluster.request("DELETE", "/pyswarm/projects/shop/deployments")
 
 
 def test_the_earlier_file_restarts_nothing_after_a_rollback(shop: Shop) -> None:
@@ -78,8 +80,6 @@ def test_the_earlier_file_restarts_nothing_after_a_rollback(shop: Shop) -> None:
         "docker", "service", "create", "-q", "--name=shop_f", "--stop-signal=KILL", "busybox:latest", "sleep", "99"
     )
     assert shop.task_ids() == before
-    shop.run("docker", "stack", "rm", "shop")
-    assert shop.history() == []
 
 
 def test_a_deployment_is_one_entry_across_a_change_of_leader(shop: Shop) -> None:

@@ -156,7 +156,7 @@ def test_a_broken_release_is_rolled_back_and_a_rehearsed_one_is_deployed(
         change_leader(swarm)
     wait_until(lambda: shop.sql("select to_regclass('orders') is null") == "t", 120, "the release drops the table")
     wait_until(lambda: "(image" in shop.history()[-1]["Changes"], 120, "the release is recorded", interval_s=3)
-    before, release = shop.history()
+    _, release = shop.history()
     assert set(re.findall(r"(\w+) \(image", release["Changes"])) == set(RELEASED)
 
     shop.write("stable")
@@ -168,7 +168,7 @@ def test_a_broken_release_is_rolled_back_and_a_rehearsed_one_is_deployed(
         # The first scheduled backup may be newer, and lack the table.
         shop.command(f"restore --force --at {backed_up_at}")
     else:
-        assert before["Backup"]
+        assert release["Backup"]
         shop.command("rollback --data --force")
     assert (shop.images(), shop.sql("table orders")) == ({first}, "ann")
     assert "is up to date" in shop.command("diff --exit-code")

@@ -166,7 +166,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "unchecked-problem-is-resolved",
         "a problem whose check fails is not announced as resolved",
         "may_be_hidden",
-        " or is_unchecked(alert.id, status.problems)",
+        " or is_unchecked(alert.key, status.problems)",
         "",
         _ALERTS,
     ),

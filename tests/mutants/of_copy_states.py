@@ -42,7 +42,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "lost-unsent-data-resolved",
         "a notification says that unsent data is gone",
         "_resolution",
-        "text = fate_of_unsent(view, alert.id, alert.node_ids)",
+        "text = fate_of_unsent(view, alert.key.subject_id, alert.node_ids)",
         "pass",
         "unit/manager/monitoring/test_notify_alerts.py::test_the_end_of_unsent_data_is_reported_as_its_loss",
     ),

@@ -17,7 +17,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "migration-without-backup",
         "a service that is meant to end does not run if the backup has failed",
         "ProjectPlan.changed_services",
-        "is_meant_to_end(change.request.spec, self.before)",
+        "runs_once(change.request.spec, self.before)",
         "False",
         f"{HISTORY}::test_a_service_that_is_meant_to_end_does_not_run_without_its_backup",
     ),

@@ -91,6 +91,10 @@ class FakeServices(FakeFiles):
     async def service_statuses(self, filters: Any = None) -> list[ServiceStatus]:
         return [self._status(service) for service in await self.list_services(filters)]
 
+    async def list_replicas(self, _filters: Any = None) -> list[Any]:
+        """Answers as a leader of the previous release, so that the client has to judge the replicas itself."""
+        raise InvalidArgument("unknown kind of object")
+
     def _status(self, service: Service) -> ServiceStatus:
         iteration = service.job_status.job_iteration.index if service.job_status else None
         tasks = [t for t in self.tasks.values() if t.service_id == service.id and t.job_iteration == iteration]

@@ -45,6 +45,14 @@ class ServiceState(TypedDict, total=False):
     PulledImage: str
     Schedule: ScheduleStatus
     Canaries: Canaries
+    Replicas: list[ReplicaVerdict]
+
+
+class ReplicaVerdict(TypedDict, total=False):
+    Slot: str
+    State: str
+    Since: str
+    TaskID: str
 
 
 class Canaries(TypedDict, total=False):

@@ -39,23 +39,31 @@ _MAX_CHANGES = 4
 def history(client: Client, form: str | None, no_trunc: bool) -> None:
     """List the project's last five deployments, and the last healthy one.
 
-    A deployment's backup is the one that was taken on leaving it. The changes of other clients, such as 'docker
-    stack deploy' and 'service update', are listed too, but no backup is made before them.
+    A deployment's backup is the one that it made before its changes, which 'rollback --data' to the deployment
+    before it restores. The changes of other clients, such as 'docker stack deploy' and 'service update', are
+    listed too, but no backup is made before them.
     """
     project, now = project_name(), datetime.now(UTC)
-    rows = [
-        _row(deployment, now, in_full=no_trunc or form == "json") for deployment in deployments(client, project)
-    ]
+    listed = {deployment["Number"]: deployment for deployment in deployments(client, project)}
+    rows = [_row(listed, number, now, in_full=no_trunc or form == "json") for number in listed]
     list_rows(rows, _COLUMNS, form, [name for name in _COLUMNS if name != "CreatedAt"])
     if not rows:
         note(f"{project_noun().capitalize()} {project} has no history: it begins with the next deployment.")
 
 
-def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
+def _backups(listed: dict[int, Any], number: int, *, in_full: bool) -> str:
+    """Returns the backups that deployment ``number`` has made. The API lists them with the deployment before."""
+    backup_ids = listed[number - 1]["Backups"] if number - 1 in listed else []
+    return abridged([truncated_id(key, in_full) for key in backup_ids], len(backup_ids) if in_full else 1)
+
+
+def _row(listed: dict[int, Any], number: int, now: datetime, *, in_full: bool) -> Row:
+    deployment, backups = listed[number], [_backups(listed, number, in_full=in_full)]
+    if deployment["Backups"] and number + 1 not in listed:
+        backups.append(f"{_backups(listed, number + 1, in_full=in_full)} (made by {number + 1})")
     summary, missing = deployment["Note"], deployment["MissingImages"]
-    backups = [truncated_id(backup_id, in_full) for backup_id in deployment["Backups"]]
     changes = abridged(summary["Changes"], len(summary["Changes"]) if in_full else _MAX_CHANGES)
-    remark = "no backup before" if deployment.get("IsObserved") else ""
+    remark = "no backup before" if deployment["IsObserved"] else ""
     return {
         "Number": deployment["Number"],
         "Created": ago(deployment["CreatedAt"], now),
@@ -63,7 +71,7 @@ def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
         "User": " on ".join(filter(None, (deployment["User"], summary["Client"]))),
         "Commit": summary["Commit"] if in_full else _short(summary["Commit"]),
         "Status": deployment["State"] + (f", image gone: {', '.join(missing)}" if missing else ""),
-        "Backup": abridged(backups, len(backups) if in_full else 1),
+        "Backup": ", ".join(filter(None, backups)),
         "Changes": "; ".join(filter(None, (changes, remark))),
     }
 
@@ -76,7 +84,7 @@ def _short(commit: str) -> str:
 
 @command("rollback", "pyswarm compose rollback\npyswarm compose -p shop rollback --data 12")
 @click.argument("number", metavar="[NUMBER]", type=click.IntRange(1, 10**9 - 1), required=False)
-@click.option("--data", is_flag=True, help="Also restore the backup that was taken on leaving that deployment")
+@click.option("--data", is_flag=True, help="Also restore the backup that the deployment after it has made")
 @click.option("--dry-run", is_flag=True, help="Only show what would change")
 @click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation of --data")
 @pass_client
@@ -142,7 +150,7 @@ def _show(
         restore_at = project_command(project, "restore", option("--at", "TIME"))
         raise CliError(
             f"no backup was taken on leaving deployment {plan.number}, so nothing was rolled back: "
-            f"{in_quotes(project_command(project, 'history'))} shows which deployments have one, and "
+            f"{in_quotes(project_command(project, 'history'))} shows which deployments have made one, and "
             f"{in_quotes(restore_at)} restores the data of another time"
         )
     if with_data and not plan.replaced:

@@ -13,6 +13,7 @@ from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.shared.output import natural
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.canaries import awaits_promotion
+from pyswarm.cli.tasks.replicas import SeenReplica, replicas_in
 from pyswarm.cli.tasks.states import has_ended, has_process, is_live, name_of, slot_of
 
 if TYPE_CHECKING:
@@ -43,6 +44,10 @@ class ProjectSnapshot(NamedTuple):
         """
         run = _run_of(service.get("JobStatus") or {})
         return [task for task in self.tasks_of(service) if task["ID"] in self.up_to_date and _run_of(task) == run]
+
+    def replicas(self, service: Service) -> list[SeenReplica]:
+        """Returns the service's replicas with their states."""
+        return replicas_in(service, self.tasks_of(service), self.nodes.values(), self.up_to_date)
 
     def outdated_tasks(self, service: Service) -> list[Task]:
         """Returns the tasks that still have an earlier spec of the service, have neither ended nor been told to
@@ -105,7 +110,7 @@ def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapsho
     up_to_date = {task["ID"] for task in client.listed("tasks", {**filters, "_up-to-date": ["true"]})}
     # The services are read after the tasks: once a rollback has made the old tasks up to date again, its status is
     # seen too.
-    services = {service["Spec"]["Name"]: service for service in client.listed("services", filters)}
+    services = {service["Spec"]["Name"]: service for service in client.listed("services", filters, replicas="1")}
     for service in filter(awaits_promotion, services.values()):
         up_to_date.update(task["ID"] for task in tasks.get(service["ID"], ()) if is_live(task))
     nodes = {node["ID"]: node for node in client.listed("nodes")}

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
-from pyswarm.cli.deploy.planning.data_changes import is_meant_to_end, runs_job
+from pyswarm.cli.deploy.planning.data_changes import runs_job, runs_once
 from pyswarm.cli.deploy.planning.plan import ProjectPlan, ServiceChange
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.common.text import abridged
@@ -80,7 +80,7 @@ def _data_changes(plan: ProjectPlan) -> Iterator[str]:
 
 def _job_effects(specs: Iterable[ServiceSpec], before: ProjectSnapshot) -> Iterator[str]:
     for spec in specs:
-        if runs_job(spec) or is_meant_to_end(spec, before):
+        if runs_job(spec) or runs_once(spec, before):
             yield job_effect(spec["Name"])
 
 

@@ -19,6 +19,7 @@ from pyswarm.cli.deploy.storage.data_guard.image_data import recorded
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import of_source
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
+from pyswarm.cli.tasks.replicas import is_meant_to_end
 from pyswarm.cli.tasks.states import is_complete, is_running
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.templates import has_template
@@ -37,15 +38,15 @@ class ChangedService(NamedTuple):
     has_new_image: bool
     #: The name of the service whose data a renamed service takes over; empty for any other service.
     former_name: str = ""
-    #: The result of ``is_meant_to_end``.
-    is_meant_to_end: bool = False
+    #: The result of ``runs_once``.
+    runs_once: bool = False
 
 
 def may_change_data(services: Iterable[ChangedService], volumes: Sequence[Volume]) -> bool:
     """Returns whether a deployment of these services may change data. ``volumes`` are all volumes of the swarm."""
     return any(
         runs_job(service.spec)
-        or service.is_meant_to_end
+        or service.runs_once
         or (service.has_new_image and _has_database_data(service, volumes))
         for service in services
     )
@@ -61,13 +62,13 @@ def runs_job(spec: ServiceSpec) -> bool:
     return is_job(mode_of(spec)) and not has_schedule(spec)
 
 
-def is_meant_to_end(spec: ServiceSpec, before: ProjectSnapshot) -> bool:
-    """Returns whether a service without a job's mode runs once when it gets this spec. That is so if it publishes
-    no port, runs no task now, and is either never restarted or has exited with 0 without a restart.
+def runs_once(spec: ServiceSpec, before: ProjectSnapshot) -> bool:
+    """Returns whether a service without a job's mode runs once when it gets this spec. That is so if it is no
+    server, runs no task now, and is either never restarted or has exited with 0 without a restart.
     """
     condition = (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") or "any"
     is_idle = mode_of(spec) == "replicated" and spec["Mode"]["Replicated"].get("Replicas") == 0
-    if condition == "any" or is_idle or is_job(mode_of(spec)) or spec.get("EndpointSpec", {}).get("Ports"):
+    if is_idle or is_job(mode_of(spec)) or not is_meant_to_end(spec, spec["TaskTemplate"]):
         return False
     tasks = before.tasks_of(service) if (service := before.services.get(spec["Name"])) else []
     return not any(map(is_running, tasks)) and (condition == "none" or any(map(is_complete, tasks)))

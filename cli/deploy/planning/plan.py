@@ -18,7 +18,7 @@ from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents
-from pyswarm.cli.deploy.planning.data_changes import ChangedService, is_meant_to_end, may_change_data
+from pyswarm.cli.deploy.planning.data_changes import ChangedService, may_change_data, runs_once
 from pyswarm.cli.deploy.planning.databases import (
     replaced_databases,
     require_known_end,
@@ -161,7 +161,7 @@ class ProjectPlan(NamedTuple):
                 change.request.spec,
                 change.has_new_image,
                 former_names.get(name, ""),
-                is_meant_to_end(change.request.spec, self.before),
+                runs_once(change.request.spec, self.before),
             )
             for name, change in sorted(self.services.items())
         ]

@@ -1,7 +1,7 @@
 """Decides from successive snapshots of a project's services and tasks whether the services are up, on their way,
 or will never be up. Pure.
 
-A service is up by the strict rule in ``common/services/readiness.py``. A scheduled job is up unless it was removed
+A service is up by the rules in ``common/services/readiness.py``. A scheduled job is up unless it was removed
 or stopped. A slot is one replica, which successive tasks fill. A service has failed if:
 
 - it was removed or stopped,
@@ -13,9 +13,9 @@ or stopped. A slot is one replica, which successive tasks fill. A service has fa
   ``MAX_CRASH_TIMEOUT_S`` after its first crash, or
 - a task has failed its health check while no other service was starting, or after the time for a slow start.
 
-For the last three rules, tasks that had ended before the deployment do not count. The project is stuck if a
-service is blocked (for example, its tasks are pending or wait for another service), and for ``BLOCKED_TIMEOUT_S``
-no watched service has been starting or restarting, and no task has been stopping.
+For the last three rules, tasks that had ended before the deployment or that it replaces do not count. The project
+is stuck if a service is blocked (for example, its tasks are pending or wait for another service), and for
+``BLOCKED_TIMEOUT_S`` no watched service has been starting or restarting, and no task has been stopping.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled, schedule_status
 from pyswarm.cli.tasks.canaries import awaits_promotion, wait_text
+from pyswarm.cli.tasks.replicas import SeenReplica, is_meant_to_end
 from pyswarm.cli.tasks.states import (
     awaits_port,
     extras_of,
@@ -41,13 +42,9 @@ from pyswarm.cli.tasks.states import (
     has_process,
     is_being_removed,
     is_complete,
-    is_live,
     is_overdue,
-    is_paused,
     is_running,
-    is_starting,
     is_stopped,
-    is_stranded,
     is_wanted,
     name_of,
     obstacle_of,
@@ -55,21 +52,13 @@ from pyswarm.cli.tasks.states import (
     reason_to_stay_ended,
     slot_of,
     state_of,
-    waits_for,
 )
 from pyswarm.common.causes import TaskCause
 from pyswarm.common.docker.labels import EXPOSE_LABEL
-from pyswarm.common.services import update_messages
-from pyswarm.common.services.readiness import (
-    CLIENT_STABLE_AFTER_FAILURE_S,
-    CLIENT_STABLE_S,
-    Readiness,
-    ServiceSlots,
-    ServingTask,
-    readiness_of,
-    wanted_global_slots,
-)
+from pyswarm.common.services import readiness, update_messages
+from pyswarm.common.services.readiness import CLIENT_STABLE_AFTER_FAILURE_S, CLIENT_STABLE_S
 from pyswarm.common.services.task_texts import split_note, without_task_prefix
+from pyswarm.common.types.status import ReplicaHealth
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, UpdateStatus
@@ -87,6 +76,15 @@ MAX_REJECTIONS = 2
 LISTEN_WAIT_S = 180.0
 
 _PAUSED = {"paused": "its update is paused", "rollback_paused": "its rollback is paused"}
+#: The states of a replica that gets on by itself, and of a replica whose task cannot.
+_MOVING = {
+    ReplicaHealth.STARTING,
+    ReplicaHealth.UNREADY,
+    ReplicaHealth.HELD,
+    ReplicaHealth.RUNNING,
+    ReplicaHealth.AWAITING_RESTART,
+}
+_BLOCKED = {ReplicaHealth.WAITING, ReplicaHealth.UNPLACED, ReplicaHealth.STRANDED, ReplicaHealth.PAUSED}
 
 
 class Phase(enum.Enum):
@@ -168,7 +166,7 @@ def halted(service: Service, snapshot: ProjectSnapshot) -> str:
     state = _update_of(service).get("State", "")
     if state in _PAUSED:
         return _PAUSED[state]
-    task = _given_up(service, snapshot.current_tasks(service))
+    task = _given_up(snapshot.replicas(service))
     return f"{_name(task, snapshot)} has failed" if task else ""
 
 
@@ -185,13 +183,13 @@ def is_complete_job(service: Service, snapshot: ProjectSnapshot) -> bool:
     """Returns whether the service is a job (``replicated-job`` or ``global-job``) whose present run has
     completed.
     """
-    completed = _completed_slots(service, snapshot)
-    return is_job(mode_of(service["Spec"])) and len(completed) >= _wanted_count(service, snapshot, completed)
+    states = [replica.state for replica in snapshot.replicas(service)]
+    return is_job(mode_of(service["Spec"])) and readiness.are_filled(states, _replica_count(service))
 
 
 def wanted_count(service: Service, snapshot: ProjectSnapshot) -> int:
     """Returns how many of the service's tasks must run or complete."""
-    return _wanted_count(service, snapshot, _completed_slots(service, snapshot))
+    return readiness.wanted_count([r.state for r in snapshot.replicas(service)], _replica_count(service))
 
 
 def has_health_check(task: Task) -> bool:
@@ -218,6 +216,7 @@ class _ServiceHealth:
         self._running_since = {
             task["ID"]: min(now, parse_time(task["Status"]["Timestamp"])) for task in tasks if is_running(task)
         }
+        self._earlier_ids = {task["ID"] for task in tasks}
         self._rejections: Counter[str] = Counter()
         #: When each slot's first crash was seen, and when another service was last seen starting.
         self._crashed_at: dict[str, datetime] = {}
@@ -243,6 +242,8 @@ class _ServiceHealth:
         if others_start:
             self._excused_at = now
         for task in _with_past_failures(snapshot.tasks_of(service)):
+            if task["ID"] in self._earlier_ids and task["ID"] not in snapshot.up_to_date and has_ended(task):
+                self._counted.add(task["ID"])
             if task["ID"] not in self._counted and _counts_as_failure(task, service):
                 self._count(task, now)
             if is_overdue(task):
@@ -312,60 +313,46 @@ class _ServiceHealth:
         if self._is_hopeless and state == "updating" and not self._has_update_failed:
             self._has_update_failed = True
             return ServiceProgress(Phase.RESTARTING, "its update has failed", task)
-        if last := _given_up(service, snapshot.current_tasks(service)):
+        if last := _given_up(snapshot.replicas(service)):
             text = f"{_name(last, snapshot)}: {_error(last)}; {reason_to_stay_ended(last)}"
             return ServiceProgress(Phase.FAILED, text, last)
         return ServiceProgress(Phase.FAILED, cause, task) if self._is_hopeless else None
 
     def _progress(self, service: Service, snapshot: ProjectSnapshot, now: datetime) -> ServiceProgress:
         """Returns the phase and the progress line of a service that has not failed."""
-        current, job = snapshot.current_tasks(service), is_job(mode_of(service["Spec"]))
-        live = [task for task in current if is_live(task) and not snapshot.is_lost(task)]
-        completed = _completed_slots(service, snapshot)
-        serving = [] if job else [task for task in live if is_running(task) and not is_paused(task)]
-        outdated = snapshot.outdated_tasks(service)
-        slots = ServiceSlots(
-            wanted=_wanted_count(service, snapshot, completed),
-            serving=[ServingTask(slot_of(task), self._running_s(task, snapshot, now)) for task in serving],
-            completed=completed,
-            is_updating=_update_of(service).get("State") in ("updating", "rollback_started"),
-            has_outdated_tasks=bool(outdated),
-            stranded={slot_of(task) for task in live if is_stranded(task) and not job},
-        )
-        if job or (completed and not serving):
-            count = f"{slots.filled}/{slots.wanted} completed"
-        elif any(map(is_running, outdated)):
-            # "0/3 running" would read as an outage while the old tasks serve.
-            count = f"{slots.filled}/{slots.wanted} replaced"
+        replicas, outdated = snapshot.replicas(service), snapshot.outdated_tasks(service)
+        states, job = [replica.state for replica in replicas], is_job(mode_of(service["Spec"]))
+        ran_s = [self._running_s(r.task, snapshot, now) for r in replicas if r.state is ReplicaHealth.SERVING]
+        count = f"{readiness.filled_count(states)}/{readiness.wanted_count(states, _replica_count(service))}"
+        if job or (ReplicaHealth.FINISHED in states and not ran_s):
+            count += " completed"
         else:
-            count = f"{slots.filled}/{slots.wanted} running"
-
-        stable_s = CLIENT_STABLE_AFTER_FAILURE_S if self._last_failed else CLIENT_STABLE_S
-        readiness = readiness_of(slots, stable_s, strict=True)
-        if readiness is Readiness.UP:
+            # "0/3 running" would read as an outage while the old tasks serve.
+            count += " replaced" if any(map(is_running, outdated)) else " running"
+        is_updating = _update_of(service).get("State") in ("updating", "rollback_started")
+        if readiness.are_filled(states, _replica_count(service)) and not outdated:
+            stable_s = CLIENT_STABLE_AFTER_FAILURE_S if self._last_failed else CLIENT_STABLE_S
+            if is_updating or min(ran_s, default=stable_s) < stable_s:
+                return ServiceProgress(self._moving_phase, f"{count}, verifying")
             return ServiceProgress(
                 Phase.UP, f"{count}, {wait_text(service)}" if awaits_promotion(service) else count
             )
-        if readiness is Readiness.VERIFYING:
-            return ServiceProgress(self._moving_phase, f"{count}, verifying")
-        waiting = [task for task in live if task not in serving]
-        is_served = job or bool(serving) or any(map(is_running, outdated))
-        if is_served and not job:
-            waiting = [task for task in waiting if not is_stranded(task)]
-        progress = self._incomplete_progress(service, waiting, count, is_updating=slots.is_updating)
-        return progress._replace(is_down=not is_served and any(map(has_process, waiting)))
+        is_served = job or bool(ran_s) or any(map(is_running, outdated))
+        awaited = _MOVING | _BLOCKED - ({ReplicaHealth.STRANDED} if is_served else set())
+        waiting = [replica for replica in replicas if replica.state in awaited]
+        progress = self._incomplete_progress(service, waiting, count, is_updating=is_updating)
+        return progress._replace(is_down=not is_served and any(has_process(replica.task) for replica in waiting))
 
     def _incomplete_progress(
-        self, service: Service, waiting: list[Task], count: str, *, is_updating: bool
+        self, service: Service, waiting: list[SeenReplica], count: str, *, is_updating: bool
     ) -> ServiceProgress:
         """Returns the phase and the progress line of a service that lacks tasks, or still has outdated or surplus
         tasks.
 
-        ``waiting`` are the service's up-to-date tasks that have neither ended nor been told to stop, and do not
-        count as running yet. The line begins with ``count``, such as "1/3 running".
+        ``waiting`` are the replicas whose new tasks are awaited. The line begins with ``count``, such as
+        "1/3 running".
         """
-        job = is_job(mode_of(service["Spec"]))
-        if moving := next((task for task in waiting if _makes_progress(task, job)), None):
+        if moving := next((replica.task for replica in waiting if replica.state in _MOVING), None):
             if self._last_failed and not is_overdue(moving):
                 text = f"{count}, restarting after: {_error(self._last_failed)}"
                 return ServiceProgress(Phase.RESTARTING, text, self._last_failed)
@@ -401,63 +388,31 @@ def _with_past_failures(tasks: list[Task]) -> Iterator[Task]:
         yield task
 
 
-def _completed_slots(service: Service, snapshot: ProjectSnapshot) -> set[str]:
-    return {slot_of(task) for task in snapshot.current_tasks(service) if _has_completed(task, service)}
-
-
-def _wanted_count(service: Service, snapshot: ProjectSnapshot, completed: set[str]) -> int:
-    """Returns how many of the service's tasks must run or complete. ``completed`` are the replicas, or the nodes
-    of a global service, whose tasks have completed.
-    """
+def _replica_count(service: Service) -> int | None:
+    """Returns how many of the service's tasks must run or complete, or None if that depends on the nodes."""
     spec = service["Spec"]
     if mode_of(spec) == "replicated":
         return int(spec["Mode"]["Replicated"]["Replicas"])
-    if mode_of(spec) == "replicated-job":
-        return completions_of(spec)
-    tasks = (task for task in snapshot.tasks_of(service) if not snapshot.is_lost(task))
-    return wanted_global_slots({slot_of(task) for task in tasks if is_wanted(task)}, completed)
+    return completions_of(spec) if mode_of(spec) == "replicated-job" else None
 
 
-def _given_up(service: Service, current: list[Task]) -> Task | None:
-    """Returns a failed task that is the newest of its replica and is not restarted, or None if there is none."""
-    newest = {slot_of(task): task for task in current if not is_being_removed(task)}
-    return next(
-        (task for task in newest.values() if reason_to_stay_ended(task) and _counts_as_failure(task, service)),
-        None,
-    )
+def _given_up(replicas: list[SeenReplica]) -> Task | None:
+    """Returns the task of a replica that has failed and is not restarted, or None if there is none."""
+    return next((replica.task for replica in replicas if replica.state is ReplicaHealth.FAILED), None)
 
 
 def _counts_as_failure(task: Task, service: Service) -> bool:
     """Returns whether the task has failed or was rejected. A task that has exited with 0 counts too, if it is
     meant to run for ever or is being removed.
     """
-    return has_failed(task) or (is_complete(task) and not _has_completed(task, service))
-
-
-def _has_completed(task: Task, service: Service) -> bool:
-    """Returns whether the task has exited with 0 and may do so, because it belongs to a job or its restart
-    condition is not ``any``. A task that is being removed does not count.
-    """
-    spec = service["Spec"]
-    may_end = is_job(mode_of(spec)) or task["Spec"]["RestartPolicy"]["Condition"] != "any"
-    return may_end and is_complete(task) and not is_being_removed(task)
+    if is_complete(task):
+        return is_being_removed(task) or not is_meant_to_end(service["Spec"], task["Spec"])
+    return has_failed(task)
 
 
 def _is_stopping(task: Task, snapshot: ProjectSnapshot) -> bool:
     """Returns whether the task still runs on a node that is not down, although it was told to stop."""
     return not is_wanted(task) and is_running(task) and not snapshot.is_lost(task)
-
-
-def _makes_progress(task: Task, job: bool) -> bool:
-    """Returns whether a task that does not count as running yet will get on by itself, for example because it is
-    starting, instead of being pending or waiting for another service. ``job`` says whether the task belongs to a
-    job, whose running tasks count as making progress.
-    """
-    if state_of(task) == "ready":
-        return task["DesiredState"] != "ready" or (
-            extras_of(task).get("Reason") == "restart" and not waits_for(task)
-        )
-    return is_starting(task) or (job and is_running(task)) or TaskCause.HELD in task_causes(task)
 
 
 def _activity(task: Task) -> str:
@@ -469,8 +424,8 @@ def _activity(task: Task) -> str:
     return {"preparing": "preparing the image", "running": "running"}.get(state_of(task), "starting")
 
 
-def _obstacle(task: Task) -> str:
-    return "paused" if is_paused(task) else one_line(obstacle_of(task))
+def _obstacle(replica: SeenReplica) -> str:
+    return "paused" if replica.state is ReplicaHealth.PAUSED else one_line(obstacle_of(replica.task))
 
 
 def _error(task: Task) -> str:

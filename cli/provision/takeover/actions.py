@@ -341,9 +341,8 @@ def wait_until_up(api: Api, services: Sequence[MovedService]) -> None:
 
     def problem() -> str:
         nonlocal steady, since_s
-        are_nodes_ready = all(node["Status"]["State"] == "ready" for node in api.get("/nodes"))
-        present, tasks, now_s = api.get("/services"), api.get("/tasks"), time.monotonic()
-        lacks = readiness.lacks(present, tasks, now_s, are_nodes_ready=are_nodes_ready)
+        nodes, present, tasks, now_s = api.get("/nodes"), api.get("/services"), api.get("/tasks"), time.monotonic()
+        lacks = readiness.lacks(present, tasks, nodes, now_s)
         if lacks or readiness.up_ids != steady or not since_s:
             steady, since_s = readiness.up_ids, now_s
         if not lacks:

@@ -15,12 +15,14 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from pyswarm.cli.api.causes import has_stop_cause, task_causes
-from pyswarm.cli.api.types.objects import Service, Task
+from pyswarm.cli.api.types.objects import Node, Service, Task
 from pyswarm.cli.provision.takeover.inventory import count_of
 from pyswarm.cli.provision.takeover.record import MovedService, ReplicaState
-from pyswarm.cli.provision.takeover.rules import parsed
+from pyswarm.cli.tasks.replicas import is_meant_to_end, replicas_in
+from pyswarm.cli.tasks.states import is_complete
 from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.text import one_line
+from pyswarm.common.types.status import ReplicaHealth
 
 #: A host takes some seconds to report that a port of Docker Swarm's task is free.
 UNPLACED_S = 15.0
@@ -52,21 +54,22 @@ class Readiness:
         self.up_ids: frozenset[str] = frozenset()
 
     def lacks(
-        self, present: Sequence[Service], tasks: Sequence[Task], now_s: float, *, are_nodes_ready: bool
+        self, present: Sequence[Service], tasks: Sequence[Task], nodes: Sequence[Node], now_s: float
     ) -> list[Lack]:
         """Returns the services of which fewer replicas are up than before, and than they are to have now."""
         failed = {task["ID"]: task for task in tasks if _could_not_start(task)}
         if self._earlier_ids is None:
             self._earlier_ids = set(failed)
         self._failed |= {key: task for key, task in failed.items() if key not in self._earlier_ids}
+        are_nodes_ready = all(node["Status"]["State"] == "ready" for node in nodes)
         unplaced = (task["ID"] for task in tasks if are_nodes_ready and _is_unplaced(task))
         self._unplaced_since_s = {key: self._unplaced_since_s.get(key, now_s) for key in unplaced}
-        counts = {service["ID"]: count_of(service["Spec"]) for service in present}
+        by_id = {service["ID"]: service for service in present}
         lacks, up_ids = [], set[str]()
-        for service in (service for service in self._services if service.id in counts):
+        for service in (service for service in self._services if service.id in by_id):
             own = [task for task in tasks if task["ServiceID"] == service.id]
-            up = [task for task in own if _is_up(task, service)]
-            count = counts[service.id]
+            up = _up_tasks(by_id[service.id], own, nodes)
+            count = count_of(by_id[service.id]["Spec"])
             needed = service.running if count is None else min(service.running, count)
             if needed == service.running == len(service.replicas):
                 up_ids.update(task["ID"] for task in up)
@@ -104,10 +107,13 @@ def _key(task: Task) -> int | str:
     return task.get("Slot") or task.get("NodeID", "")
 
 
-def _is_up(task: Task, service: MovedService) -> bool:
-    if task["Status"]["State"] == "complete":
-        return parsed(service).task_template.restart_policy.condition != "any"
-    return task["Status"]["State"] == task["DesiredState"] == "running"
+def _up_tasks(service: Service, tasks: list[Task], nodes: Sequence[Node]) -> list[Task]:
+    """Returns the tasks that serve, or have ended as they were meant to. On the way back they are Docker Swarm's
+    tasks, which do not say that they stay ended.
+    """
+    replicas = replicas_in(service, tasks, nodes, {task["ID"] for task in tasks})
+    ended = [task for task in tasks if is_complete(task) and is_meant_to_end(service["Spec"], task["Spec"])]
+    return [replica.task for replica in replicas if replica.state is ReplicaHealth.SERVING] + ended
 
 
 def _is_unplaced(task: Task) -> bool:

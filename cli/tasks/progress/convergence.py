@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.causes import task_causes, update_facts
+from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.polling import polls
 from pyswarm.cli.shared.display import Display
@@ -23,17 +23,10 @@ from pyswarm.cli.tasks.canaries import awaits_promotion, has_canaries
 from pyswarm.cli.tasks.progress.tasks import ProgressView, ServiceSnapshot, view_of
 from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
 from pyswarm.cli.tasks.progress.update_outcome import UpdateOutcome
-from pyswarm.cli.tasks.states import (
-    is_being_removed,
-    is_live,
-    is_running,
-    is_stopped,
-    reason_to_stay_ended,
-    slot_of,
-)
-from pyswarm.common.causes import TaskCause
+from pyswarm.cli.tasks.states import is_running, is_stopped
 from pyswarm.common.command_lines import command_line
-from pyswarm.common.services.readiness import CLIENT_STABLE_S
+from pyswarm.common.services.readiness import CLIENT_STABLE_S, filled_count, wanted_count
+from pyswarm.common.types.status import ReplicaHealth
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task
@@ -42,6 +35,8 @@ _POLL_S = 0.2
 #: How long no task may be on its way before a service or job counts as failed, as a failed task may still be
 #: replaced.
 _SETTLED_S = 3.0
+#: The states of a replica that will not start by waiting.
+_NOT_AWAITED = (ReplicaHealth.FAILED, ReplicaHealth.UNPLACED, ReplicaHealth.STRANDED, ReplicaHealth.PAUSED)
 
 
 def wait_converged(
@@ -117,12 +112,12 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
             warn_of_unplaced(tasks)
             outcome.tell(False, display)
             break
-        if awaits_promotion(service) and _have_all_started(service, tasks):
+        seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
+        if awaits_promotion(service) and _have_all_started(seen):
             outcome.tell_of_canaries(service, display)
             break
         monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or CLIENT_STABLE_S
         now = time.monotonic()
-        seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):
             running_ids = {task["ID"] for task in tasks if is_running(task)}
             # A task can be replaced between two polls, or end while its state is on the way here.
@@ -150,21 +145,13 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
     return service
 
 
-def _have_all_started(service: Service, tasks: list[Task]) -> bool:
+def _have_all_started(seen: ServiceSnapshot) -> bool:
     """Returns whether each replica of a service whose canaries await promotion runs or can find no node. A
     scale-up does not end that wait, so the status does not tell. Failing canaries are not waited for.
     """
-    if update_facts(service["UpdateStatus"]).failing:
-        return True
-    live = [task for task in tasks if is_live(task)]
-    slots = {slot_of(t) for t in tasks if is_live(t) or (reason_to_stay_ended(t) and not is_being_removed(t))}
-    replicated = service["Spec"]["Mode"].get("Replicated")
-    if replicated is not None and len(slots) != replicated["Replicas"]:
-        return False
-    waiting = {slot_of(task) for task in live if not is_running(task)} - {
-        slot_of(t) for t in live if is_running(t)
-    }
-    return all(TaskCause.NO_SUITABLE_NODE in task_causes(task) for task in live if slot_of(task) in waiting)
+    started = filled_count(seen.states) + sum(state in _NOT_AWAITED for state in seen.states)
+    is_complete = started == len(seen.states) == wanted_count(seen.states, seen.count)
+    return is_complete or bool(update_facts(seen.service["UpdateStatus"]).failing)
 
 
 def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[Node]]:
@@ -172,7 +159,7 @@ def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[No
     tasks of the stable version count too. Raises CliError if the service was removed or stopped.
     """
     try:
-        service = client.one("services", service_id)
+        service = client.one("services", service_id, replicas="1")
     except DaemonError as exc:
         if exc.status == 404:
             raise CliError("the service was removed while it was being waited for") from exc

@@ -1,5 +1,5 @@
 """Shows the progress of a service's tasks as lines that are updated while a command waits. There is a class for
-each service mode: replicated, global, replicated job and global job.
+services, for replicated jobs and for global jobs.
 """
 
 from __future__ import annotations
@@ -9,21 +9,23 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.specs.mode import completions_of, concurrent_of, mode_of
+from pyswarm.cli.tasks.replicas import SeenReplica, replicas_in
 from pyswarm.cli.tasks.states import (
     has_ended,
     has_failed,
     is_complete,
     is_running,
-    is_stranded,
     is_wanted_running,
     name_of,
     obstacle_of,
     one_line,
     rank,
     reason_to_stay_ended,
+    slot_of,
     state_of,
 )
-from pyswarm.common.services.readiness import needed_slots
+from pyswarm.common.services.readiness import are_filled, filled_count, wanted_count
+from pyswarm.common.types.status import ReplicaHealth
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task, Version
@@ -51,15 +53,23 @@ class Lines(Protocol):
 
 
 class ServiceSnapshot:
-    """A service at one moment, with the tasks of its current spec, the names of all nodes, and the ids of the
-    nodes that are not down (``active``).
+    """A service at one moment, with the tasks of its current spec, its replicas that are not outdated, the names
+    of all nodes, and the ids of the nodes that are not down (``active``).
     """
 
-    def __init__(
-        self, service: Service, tasks: list[Task], nodes: Iterable[Node], rolling_back: bool = False
-    ) -> None:
+    def __init__(self, service: Service, tasks: list[Task], nodes: list[Node], rolling_back: bool = False) -> None:
         self.service = service
         self.tasks = [t for t in tasks if rank(t["DesiredState"]) >= 0 and rank(t["Status"]["State"]) >= 0]
+        self.tasks.sort(key=lambda task: (task.get("CreatedAt", ""), task["ID"]))
+        replicas = replicas_in(service, self.tasks, nodes, {task["ID"] for task in tasks})
+        self.replicas = [replica for replica in replicas if replica.state is not ReplicaHealth.OUTDATED]
+        self.states = [replica.state for replica in self.replicas]
+        #: The number of replicas that the service wants; None unless the service is replicated.
+        self.count = (
+            service["Spec"]["Mode"]["Replicated"].get("Replicas", 1)
+            if "Replicated" in service["Spec"]["Mode"]
+            else None
+        )
         self.rolling_back = rolling_back
         self.active: set[str] = set()
         self.names: dict[str, str] = {}
@@ -83,7 +93,7 @@ def _iteration(version: Version | None) -> int:
 
 class ProgressView(Protocol):
     """The interface of the classes that show the progress of a service's tasks, and say whether they have
-    succeeded or failed. There is one class for each service mode, such as replicated or global.
+    succeeded or failed.
     """
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
@@ -103,77 +113,58 @@ def view_of(service: Service) -> ProgressView:
     such as replicated or global.
     """
     views: dict[str, Callable[[], ProgressView]] = {
-        "global": GlobalProgress, "replicated-job": ReplicatedJobProgress, "global-job": GlobalJobProgress,
+        "replicated-job": ReplicatedJobProgress, "global-job": GlobalJobProgress,
     }  # fmt: skip
-    return views.get(mode_of(service["Spec"]), ReplicatedProgress)()
+    return views.get(mode_of(service["Spec"]), ServiceTaskProgress)()
 
 
-class ReplicatedProgress:
-    """Shows the progress of a replicated service: a sum, and a line such as ``1/6`` for each slot, numbered in the
-    order in which the slots were first seen.
+class ServiceTaskProgress:
+    """Shows the progress of a service that is no job: a sum, and a line for each replica. The line of a global
+    service has the node's name. Other lines are numbered, as ``1/6``, in the order in which slots were first seen.
     """
 
     def __init__(self) -> None:
-        self._slots: dict[int, int] = {}
+        self._numbers: dict[str, int] = {}
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """Shows the progress, and returns whether exactly the wanted number of slots run or have ended for good
-        without an error. Stranded slots are not waited for.
-        """
-        wanted = int(seen.service["Spec"]["Mode"]["Replicated"].get("Replicas", 1))
-        current = _newest([t for t in seen.tasks if _may_count(t, seen)], _slot)
-        errors = _last_errors(seen.tasks, _slot)
-        running = sum(1 for task in current.values() if _runs(task) or _ended_well(task, seen))
-        lines.set("overall progress", _overall(seen, running, wanted))
-        if wanted > _MAX_TASK_LINES:
-            _show_commonest_error(current, errors, lines)
-        else:
-            if not self._slots:
-                for number in range(1, wanted + 1):
-                    lines.set(f"{number}/{wanted}", " ")
-            for slot in sorted(current):
-                number = self._slots.setdefault(slot, len(self._slots) + 1)
-                if number <= wanted:
-                    _show_task(f"{number}/{wanted}", current[slot], errors.get(slot, ""), lines)
-        stranded = sum(map(is_stranded, current.values()))
-        return running == needed_slots(wanted, stranded)
-
-    def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns an error message if the tasks of all slots that do not run have ended and are not restarted. The
-        result is empty otherwise, and during an update or a rollback.
-        """
-        return _service_failure(_newest(seen.tasks, _slot), seen, _slot)
-
-
-class GlobalProgress:
-    """Shows the progress of a global service: a sum, and a line for each node."""
-
-    def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """Shows the progress, and returns whether there are tasks, and each node that has one is not down and has
-        a task that runs or has ended for good without an error. Only the tasks show which nodes are to have a
-        task.
-        """
-        current = _newest(seen.tasks, _node)
-        if not current:
+        """Shows the progress, and returns whether the replicas are filled."""
+        if seen.count is None and not seen.replicas:
             lines.set("overall progress", "waiting for new tasks")
             return False
-        errors = _last_errors(seen.tasks, _node)
-        done = {node for node, task in current.items() if _runs(task) or _ended_well(task, seen)}
-        running = len(done & seen.active)
-        lines.set("overall progress", _overall(seen, running, len(current)))
-        if len(current) > _MAX_TASK_LINES:
-            _show_commonest_error(current, errors, lines)
+        wanted = wanted_count(seen.states, seen.count)
+        errors = {slot_of(task): task["Status"].get("Err", "") for task in seen.tasks if has_failed(task)}
+        shown = [
+            replica for replica in seen.replicas if not _node(replica.task) or _node(replica.task) in seen.active
+        ]
+        lines.set("overall progress", _overall(seen, filled_count(seen.states), wanted))
+        if wanted > _MAX_TASK_LINES:
+            _show_commonest_error(shown, errors, lines)
+        elif seen.count is None:
+            for slot, _, task in sorted(shown, key=lambda replica: _name(seen, replica.slot)):
+                _show_task(_name(seen, slot), task, errors.get(slot, ""), lines)
         else:
-            for node in sorted(current, key=lambda n: _name(seen, n)):
-                if node in seen.active:
-                    _show_task(_name(seen, node), current[node], errors.get(node, ""), lines)
-        return running == len(current)
+            for number in () if self._numbers else range(1, wanted + 1):
+                lines.set(f"{number}/{wanted}", " ")
+            for slot, _, task in sorted(shown, key=lambda replica: int(replica.slot)):
+                if (number := self._numbers.setdefault(slot, len(self._numbers) + 1)) <= wanted:
+                    _show_task(f"{number}/{wanted}", task, errors.get(slot, ""), lines)
+        return are_filled(seen.states, seen.count)
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Returns an error message if the tasks of all nodes on which the service does not run have ended and are
-        not restarted. The result is empty otherwise, and during an update or a rollback.
+        """Returns an error message if all replicas that are not filled have failed for good. The result is empty
+        otherwise, and during an update or a rollback, whose status says how it ends.
         """
-        return _service_failure(_newest(seen.tasks, _node), seen, _node)
+        failed = [replica.task for replica in seen.replicas if replica.state is ReplicaHealth.FAILED]
+        is_updating = (seen.service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started")
+        if (
+            is_updating
+            or not failed
+            or len(failed) + filled_count(seen.states) < wanted_count(seen.states, seen.count)
+        ):
+            return ""
+        error = one_line(failed[0]["Status"].get("Err") or "it ended")
+        more = f" and {len(failed) - 1} more" if len(failed) > 1 else ""
+        return f"service failed: {name_of(failed[0])}{more}: {error}; {reason_to_stay_ended(failed[0])}"
 
 
 class ReplicatedJobProgress:
@@ -254,62 +245,9 @@ def _name(seen: ServiceSnapshot, node: str) -> str:
     return seen.names.get(node, node[:12])
 
 
-def _may_count(task: Task, seen: ServiceSnapshot) -> bool:
-    """Returns whether the task has no node yet, or is on a node that is not down."""
-    return not task.get("NodeID") or task["NodeID"] in seen.active
-
-
-def _runs(task: Task) -> bool:
-    return is_running(task) and is_wanted_running(task)
-
-
 def _overall(seen: ServiceSnapshot, running: int, wanted: int) -> str:
     text = f"{running} out of {wanted} tasks"
     return f"rolling back update: {text}" if seen.rolling_back else text
-
-
-def _ended_well(task: Task, seen: ServiceSnapshot) -> bool:
-    """Returns whether a task has exited with 0 and, by the service's restart condition, need not run again."""
-    policy = seen.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
-    return is_complete(task) and bool(reason_to_stay_ended(task)) and policy.get("Condition", "any") != "any"
-
-
-def _service_failure(current: dict[Key, Task], seen: ServiceSnapshot, key: Callable[[Task], Key]) -> str:
-    """Returns the error message for a service, other than a job, whose missing tasks have all ended and are not
-    restarted.
-
-    The message is empty while a task is still on its way, and during an update, whose status says how it ends.
-    ``current`` has the newest task of each slot or node.
-    """
-    if (seen.service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started"):
-        return ""
-    last = {key(task): task for task in seen.tasks if reason_to_stay_ended(task)}
-    stuck = {slot for slot, task in current.items() if not _runs(task) and not _ended_well(task, seen)}
-    if not stuck or any(slot not in last or is_wanted_running(current[slot]) for slot in stuck):
-        return ""
-    task = last[min(stuck)]
-    error = one_line(task["Status"].get("Err") or "it ended")
-    more = f" and {len(stuck) - 1} more" if len(stuck) > 1 else ""
-    return f"service failed: {name_of(task)}{more}: {error}; {reason_to_stay_ended(task)}"
-
-
-def _newest(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task]:
-    """Returns the task to show for each slot or node. A task that is wanted to run is preferred, and then the task
-    in the earliest state.
-    """
-    chosen: dict[Key, Task] = {}
-    for task in tasks:
-        known = chosen.get(key(task))
-        if known is None or _preference(task) < _preference(known):
-            chosen[key(task)] = task
-    return chosen
-
-
-def _preference(task: Task) -> tuple[int, int]:
-    """Returns the sort key that decides which of a replica's tasks is shown: the positions of its desired state
-    and of its actual state in a task's life cycle. The task with the lowest key is shown.
-    """
-    return rank(task["DesiredState"]), rank(task["Status"]["State"])
 
 
 def _furthest_behind(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task]:
@@ -336,20 +274,12 @@ def _job_failure(current: dict[Key, Task]) -> str:
     return f"job failed: {count} did not complete" + (f": {one_line(errors[0])}" if errors else "")
 
 
-def _last_errors(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, str]:
-    """Returns the error of the newest failed task for each slot or node."""
-    ended = [t for t in tasks if has_failed(t)]
-    ended.sort(key=lambda t: (t.get("CreatedAt", ""), t["ID"]))
-    return {key(t): t["Status"].get("Err", "") for t in ended}
-
-
-def _show_commonest_error(current: dict[Key, Task], errors: dict[Key, str], lines: Lines) -> None:
+def _show_commonest_error(replicas: list[SeenReplica], errors: dict[str, str], lines: Lines) -> None:
     """Shows the most frequent reason why tasks do not run, with their number. This is for a service with too many
     tasks for a line each.
     """
-    waiting = [obstacle_of(task) or errors.get(key, "") for key, task in current.items() if not is_running(task)]
-    reasons = [one_line(error) for error in waiting if error]
-    if reasons:
+    waiting = [obstacle_of(task) or errors.get(slot, "") for slot, _, task in replicas if not is_running(task)]
+    if reasons := [one_line(error) for error in waiting if error]:
         reason = max(sorted(set(reasons)), key=reasons.count)
         lines.set("waiting", f"{reasons.count(reason)} tasks: {reason}")
 

@@ -1,6 +1,6 @@
 """Counts how many tasks of a service run and should run, as lists of services show it. Pure."""
 
-from pyswarm.common.types import NodeState, Service, ServiceStatus, Task, TaskState
+from pyswarm.common.types import Service, ServiceStatus, Task, TaskState
 from pyswarm.manager.consensus.state.view import View
 
 
@@ -24,7 +24,7 @@ def status_of(view: View, service: Service) -> ServiceStatus:
 def is_on_live_node(view: View, task: Task) -> bool:
     """Returns whether the task's node exists and its containers still run, as far as the managers know."""
     node = view.nodes.get(task.node_id)
-    return node is not None and (node.status.state is not NodeState.DOWN or node.runs_on)
+    return node is not None and node.is_live
 
 
 def _desired(view: View, service: Service, tasks: list[Task]) -> int:

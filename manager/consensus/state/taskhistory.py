@@ -7,12 +7,13 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.types import Service, Task, TaskEvent, TaskState
+from pyswarm.common.types.task import STOPPED_EVENT
 
 MADE: Final = "made"
 PLACED: Final = "placed"
 HELD: Final = "held"
 RELEASED: Final = "released"
-STOPPED: Final = "stopped"
+STOPPED: Final = STOPPED_EVENT
 #: During a paused update, the task got the settings of the task before it, or could not get them.
 KEPT: Final = "kept"
 UPDATED: Final = "updated"

@@ -88,6 +88,9 @@ class ProjectHistory(ControlHandlers):
         if note.renamed:
             # The client has removed the renamed services already, which is part of its own deployment.
             await self._store.update(lambda tx: observed.drop(tx, request.name), reason="deployment")
+        elif not note.rollback_to:
+            # A stack that was removed a moment ago begins a new history.
+            await self._store.update(lambda tx: observed.end(tx, request.name), reason="deployment")
         await settle(self._store, snapshot)
 
         def build(tx: Transaction) -> None:
@@ -168,6 +171,9 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
         state = "interrupted"
     elif deployment.state is DeploymentState.STARTING and deployment is not history[-1]:
         state = "replaced"
+    elif deployment.state is DeploymentState.STARTING:
+        services = filter(None, (view.services.by_name(spec.name) for spec in deployment.spec.services))
+        state = "awaiting promotion" if any(service.awaits_promotion for service in services) else state
     backups = [b for b in view.backups.values() if b.original_id in deployment.backups and b.may_be_intact]
     storing = (op.result.split() for op in unfinished(view) if op.spec.kind == BACKUP and not op.error)
     are_usable = {backup.original_id for backup in backups}.union(*storing).issuperset(deployment.backups)

@@ -14,10 +14,10 @@ from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.types import NetworkSpec
+from pyswarm.common.types import NetworkSpec, Service
 from pyswarm.common.types.deployment import FileStep, RollbackPlan
 from pyswarm.manager.access.audit import Auditor
-from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.networks import add_network
@@ -25,8 +25,9 @@ from pyswarm.manager.control.projects.builds import is_gone, needed_builds
 from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.secrets_configs import FileControl
-from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.control.services import ServiceChanges, StoredService
 from pyswarm.manager.control.stack_check import StackCheck
+from pyswarm.manager.control.volumes.existing import ExistingVolumes
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
 from pyswarm.manager.tasks.deployments import ended
@@ -40,6 +41,15 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 T = TypeVar("T")
+
+
+class _StoppedServiceChanges(ServiceChanges):
+    """Stops a service in the transaction that creates it, so that it gets no task in between."""
+
+    async def _store_service(
+        self, build: Callable[[Transaction], Service], reason: str, existing: ExistingVolumes | None
+    ) -> StoredService:
+        return await super()._store_service(lambda tx: ended.stop(tx, build(tx).spec.name), reason, existing)
 
 
 class ProjectRollback(ControlHandlers):
@@ -60,6 +70,7 @@ class ProjectRollback(ControlHandlers):
         self._copies = copies
         self._auditor = auditor
         self._services = ServiceChanges(shared.store, shared.clock)
+        self._stopped_services = _StoppedServiceChanges(shared.store, shared.clock)
         self._files = FileControl(shared)
 
     @handles(calls.PLAN_ROLLBACK)
@@ -103,7 +114,7 @@ class ProjectRollback(ControlHandlers):
             await step(method, file.name, partial(self._put_file, request.name, file))
         for name in _removed_first(plan):
             warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
-        for name in (change.wanted.name for change in plan.services if change.wanted.name in plan.ended):
+        for name in (c.wanted.name for c in plan.services if c.wanted.name in plan.ended and not c.is_created):
             await step(calls.STOP_SERVICE.name, name, partial(self._stop, name))
         for spec in releasing_specs(self._store.view, plan):
             version = self._store.view.services.find(spec.name).version.index
@@ -113,7 +124,8 @@ class ProjectRollback(ControlHandlers):
             view, name = self._store.view, change.wanted.name
             spec = to_store(view, change)
             if change.is_created:
-                call, put = calls.CREATE_SERVICE.name, partial(self._services.create, spec, starts=False)
+                services = self._stopped_services if name in plan.ended else self._services
+                call, put = calls.CREATE_SERVICE.name, partial(services.create, spec, starts=False)
             else:
                 version = view.services.find(name).version.index
                 call = calls.UPDATE_SERVICE.name
@@ -146,8 +158,8 @@ class ProjectRollback(ControlHandlers):
         await self._store.update(partial(ended.stop, name=name), reason="service stop")
 
     async def _start_as_completed(self, name: str) -> None:
-        last = ended.last_tasks(self._store.view, name)
-        await self._store.update_each(last, ended.skip_run, reason="skipped run")
+        places = ended.places_of(self._store.view, name)
+        await self._store.update_each(places, partial(ended.skip_run, name=name), reason="skipped run")
         await self._store.update(partial(ended.start, name=name), reason="service start")
 
     async def _put_file(self, project: str, step: FileStep) -> None:

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import NodeState
 from pyswarm.common.types.notify import Alert, Notification, Notifications, PendingAlert
-from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.common.types.status import Problem, ProblemKey, Severity, SwarmStatus
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.notify.hidden_problems import may_be_hidden
 from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
@@ -50,7 +50,7 @@ NEW_LEADER_GRACE_S = 120.0
 INHERIT_FOR_S = 30.0
 MAX_ALERTS = MAX_PROBLEMS
 _MAX_AFFECTED = 20
-#: The last parts of the IDs of the problems that a lost host has before it counts as down. They share one alert
+#: The aspects of the problems that a lost host has before it counts as down. They share one alert
 #: with the problem that the node is down.
 _EARLY_SIGNS = ("role", "heartbeats")
 _FLAPPING = "It has come back, so it counts as resolved only after it has been gone for an hour."
@@ -115,7 +115,7 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
         inherited = {
             key: since_s
             for key, since_s in timers.inherited.items()
-            if key not in problems and not _is_known_at_once(key)
+            if key not in problems and not _is_known_at_once(ProblemKey.decode(key))
         }
     return Timers(
         timers.began_s,
@@ -177,13 +177,12 @@ def deliverable(queued: Sequence[Notification], listed_ids: Set[str] | None) -> 
     return found
 
 
-def _is_known_at_once(alert_id: str) -> bool:
-    """Returns whether a new leader's first status has the problem with this ID if it exists, because the problem
+def _is_known_at_once(key: ProblemKey) -> bool:
+    """Returns whether a new leader's first status has the problem with this key if it exists, because the problem
     follows from the store. That is so for a lost node and for a service's tasks, which are also what an election
     can disturb for a moment.
     """
-    kind, _, subject = alert_id.partition("/")
-    return kind in ("node", "service") and "/" not in subject
+    return key.kind in ("node", "service") and not key.aspect
 
 
 def _pending(
@@ -205,8 +204,7 @@ def _resolve_after_s(alert: Alert, view: View) -> float:
     """
     if alert.is_flapping:
         return RESOLVE_FLAPPING_AFTER_S
-    is_about_data = alert.id.startswith(("volume/", "backup/"))
-    if is_about_data and any(node_id not in view.nodes for node_id in alert.node_ids):
+    if alert.key.kind in ("volume", "backup") and any(node_id not in view.nodes for node_id in alert.node_ids):
         return RESOLVE_RECOVERED_AFTER_S
     return RESOLVE_AFTER_S
 
@@ -218,8 +216,8 @@ def problems_by_alert_id(status: SwarmStatus) -> dict[str, Problem]:
     """
     found: dict[str, Problem] = {}
     for problem in status.problems:
-        subject, _, aspect = problem.id.rpartition("/")
-        found.setdefault(subject if problem.kind == "node" and aspect in _EARLY_SIGNS else problem.id, problem)
+        is_early_sign = problem.kind == "node" and problem.aspect in _EARLY_SIGNS
+        found.setdefault(ProblemKey("node", problem.subject_id).id if is_early_sign else problem.id, problem)
     return found
 
 
@@ -257,7 +255,7 @@ def _follows_from_lost_node(lost: Set[str], problem: Problem, view: View) -> boo
     """
     if not lost or problem.severity is Severity.ERROR or problem.kind == "node":
         return False
-    is_about_copies = problem.kind == "backup" and problem.id.endswith("/copy")
+    is_about_copies = problem.kind == "backup" and problem.aspect == "copy"
     return is_about_copies or not lost.isdisjoint(nodes_of(problem, view))
 
 
@@ -267,10 +265,9 @@ def nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
     """
     if problem.kind in ("swarm", "service", "domain"):
         return ()
-    subject = problem.id.partition("/")[2]
-    if (node := view.nodes.get(subject.partition("/")[0])) is not None and problem.kind in ("node", "network"):
+    if (node := view.nodes.get(problem.subject_id)) is not None and problem.kind in ("node", "network"):
         return (node.id,)
-    if problem.id.endswith("/standby") and (volume := view.volumes.get(subject.removesuffix("/standby"))):
+    if problem.aspect == "standby" and (volume := view.volumes.get(problem.subject_id)):
         return tuple(filter(None, (volume.node_id, volume.replication.standby_node_id or standby_id(volume))))
     return tuple(node.id for node in view.nodes.named(problem.name.partition("/")[0].removesuffix(":")))
 
@@ -308,8 +305,8 @@ def _resolution(alert: Alert, view: View, now: datetime) -> Notification:
     if alert.node_ids and alert.id == f"node/{alert.node_ids[0]}":
         node = view.nodes.get(alert.node_ids[0])
         text = f"Node {node.display_name} is back." if node is not None else "The node was removed from the swarm."
-    elif alert.id.endswith("/unsent"):
-        text = fate_of_unsent(view, alert.id, alert.node_ids)
+    elif alert.key.aspect == "unsent":
+        text = fate_of_unsent(view, alert.key.subject_id, alert.node_ids)
     return Notification(
         event="resolved", id=alert.id, severity=alert.severity, time=now, title=alert.title, text=text
     )

@@ -9,6 +9,7 @@ import msgspec
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.python_child import call_child
 from pyswarm.common.types.notify import HEARTBEAT, Notification, NotifyTarget
+from pyswarm.common.types.status import ProblemKey
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.notify import child
 from pyswarm.manager.monitoring.notify.message import message_of
@@ -41,6 +42,6 @@ def order_for(
     if target.name == HEARTBEAT:
         return DeliveryOrder("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""
-    subjects = subjects_of(view, (notification.id for notification in notifications))
+    subjects = subjects_of(view, (ProblemKey.decode(notification.id) for notification in notifications))
     message = message_of(notifications, swarm_id, node.display_name if node is not None else sender_id, subjects)
     return DeliveryOrder("send", target.url, msgspec.json.encode(message))

@@ -29,23 +29,22 @@ def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
     list it. ``alert`` is the record of the announcement. That is so, for example, while the problem's node is
     down, or while its service fails for another cause.
     """
-    if status.omitted or is_unchecked(alert.id, status.problems):
+    if status.omitted or is_unchecked(alert.key, status.problems):
         return True
     for node_id in alert.node_ids:
         node = view.nodes.get(node_id)
         if node is not None and node.status.state is not NodeState.READY:
             return True
-        if node is not None and alert.id.endswith("/unsent") and _has_unsent_data(node.display_name, status):
+        if node is not None and alert.key.aspect == "unsent" and _has_unsent_data(node.display_name, status):
             return True
-    # An alert about a service or its domains has the service's ID as the second part of its own.
-    service = view.services.get(alert.id.split("/")[1])
+    service = view.services.get(alert.key.subject_id)
     if service is None:
         return _has_other_problem(alert.service, alert, status)
     return _has_other_problem(service.spec.name, alert, status) or _is_starting(service, view, status.time)
 
 
 def _has_unsent_data(hostname: str, status: SwarmStatus) -> bool:
-    return any(p.id.endswith("/unsent") and split_ref(p.name)[0] == hostname for p in status.problems)
+    return any(p.aspect == "unsent" and split_ref(p.name)[0] == hostname for p in status.problems)
 
 
 def _has_other_problem(service_name: str, alert: Alert, status: SwarmStatus) -> bool:
@@ -56,7 +55,7 @@ def _has_other_problem(service_name: str, alert: Alert, status: SwarmStatus) -> 
         if service_name in problem.affected:
             return True
         # The status lists one problem for each service, and a missing image is the last that it chooses.
-        takes_precedence = problem.severity is Severity.ERROR or alert.id.endswith("/image")
+        takes_precedence = problem.severity is Severity.ERROR or alert.key.aspect == "image"
         if problem.kind == "service" and problem.name == service_name and takes_precedence:
             return True
     return False

@@ -20,11 +20,11 @@ from collections.abc import Callable, Collection, Set
 from datetime import datetime
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.services.replicas import has_given_up
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.status import Problem
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.status.nodes import INACTIVE_PROBLEM_ID
-from pyswarm.manager.monitoring.status.shortfall import has_given_up
 from pyswarm.manager.resources.domains.tasks import is_stopped
 
 
@@ -39,15 +39,14 @@ class RebootEffects:
         """Returns whether the nodes' planned reboots cause a problem of the status, so that it need not be
         announced. ``node_ids`` are the nodes that the problem is about.
         """
-        _, subject, aspect = [*problem.id.split("/", 2), "", ""][:3]
         if problem.id == INACTIVE_PROBLEM_ID and not node_ids:
             return True
         if problem.kind in ("service", "domain"):
-            # The ID of a problem with a domain's requests names the service, unlike that of a certificate.
-            return subject in self._service_ids
-        if problem.kind == "backup" and problem.id.endswith("/copy"):
+            # The subject of a problem with a domain's requests is the service, unlike that of a certificate.
+            return problem.subject_id in self._service_ids
+        if problem.kind == "backup" and problem.aspect == "copy":
             return True
-        return aspect != "disk" and not self._rebooted_ids.isdisjoint(node_ids)
+        return problem.aspect != "disk" and not self._rebooted_ids.isdisjoint(node_ids)
 
 
 def reboots_explain_lost_quorum(view: View, is_reachable: Callable[[str], bool], now: datetime) -> bool:

@@ -5,7 +5,7 @@
 - A user who is limited to stacks does not get the error of a check, which may name the objects of other stacks.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from enum import Enum
 
@@ -13,49 +13,49 @@ from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.failures import describe
 from pyswarm.common.types import Service
 from pyswarm.common.types.failures import FailedObject
-from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.types.status import Problem, ProblemKey, Severity
 from pyswarm.manager.monitoring.status.nodes import INACTIVE_PROBLEM_ID, LEADER_PROBLEM_ID
 from pyswarm.manager.monitoring.status.own_failures import REPORT_REMEDY, SUPPORT_COMMAND
 
-_UNEXAMINED = "/unexamined"
+_UNEXAMINED = "unexamined"
 
 
 class Check(Enum):
-    """A check of the status, with the beginnings of the IDs of the problems that depend on it. The first value
-    names the check in the ID of its own problem.
+    """A check of the status, with the problems that depend on it, each as ``KIND`` or ``KIND/SUBJECT``. The first
+    value names the check in the ID of its own problem.
     """
 
     LEADER = "leader", LEADER_PROBLEM_ID
-    NODES = "nodes", "node/"
-    HANGING_STEPS = "hanging-steps", "node/"
-    HANGING_REMOVALS = "hanging-removals", "node/"
-    NETWORKS = "networks", "network/"
-    TUNNELS = "tunnels", "network/"
-    FIREWALLS = "firewalls", "network/"
-    CLOCKS = "clocks", "node/"
-    SYNCHRONOUS_STANDBYS = "synchronous-standbys", "volume/"
-    MISSING_VOLUMES = "missing-volumes", "volume/"
-    VOLUME_SPACE = "volume-space", "volume/"
-    MISSING_IMAGES = "missing-images", "service/"
-    CERTIFICATES = "certificates", "domain/"
-    REQUESTS = "requests", "domain/"
-    FAILURES = "failures", "node/"
+    NODES = "nodes", "node"
+    HANGING_STEPS = "hanging-steps", "node"
+    HANGING_REMOVALS = "hanging-removals", "node"
+    NETWORKS = "networks", "network"
+    TUNNELS = "tunnels", "network"
+    FIREWALLS = "firewalls", "network"
+    CLOCKS = "clocks", "node"
+    SYNCHRONOUS_STANDBYS = "synchronous-standbys", "volume"
+    MISSING_VOLUMES = "missing-volumes", "volume"
+    VOLUME_SPACE = "volume-space", "volume"
+    MISSING_IMAGES = "missing-images", "service"
+    CERTIFICATES = "certificates", "domain"
+    REQUESTS = "requests", "domain"
+    FAILURES = "failures", "node"
     ELECTIONS = "elections", "swarm/elections"
     INACTIVE_NODES = "inactive-nodes", INACTIVE_PROBLEM_ID
-    COPIES = "copies", "backup/", "volume/"
-    NOTIFICATIONS = "notifications", "swarm/notify/"
-    DAMAGED_BACKUPS = "damaged-backups", "backup/"
-    DRILLS = "drills", "backup/drill/"
-    UNRESTORABLE_PATHS = "unrestorable-paths", "volume/"
-    ZONES = "zones", "domain/"
-    LOST_HISTORY = "lost-history", "backup/", "node/"
-    UNSENT_DATA = "unsent-data", "volume/"
-    SET_ASIDE_VOLUMES = "set-aside-volumes", "volume/"
-    OUTDATED_COPIES = "outdated-copies", "volume/"
-    KEEPERS = "keepers", "node/"
+    COPIES = "copies", "backup", "volume"
+    NOTIFICATIONS = "notifications", "swarm/notify"
+    DAMAGED_BACKUPS = "damaged-backups", "backup"
+    DRILLS = "drills", "backup/drill"
+    UNRESTORABLE_PATHS = "unrestorable-paths", "volume"
+    ZONES = "zones", "domain"
+    LOST_HISTORY = "lost-history", "backup", "node"
+    UNSENT_DATA = "unsent-data", "volume"
+    SET_ASIDE_VOLUMES = "set-aside-volumes", "volume"
+    OUTDATED_COPIES = "outdated-copies", "volume"
+    KEEPERS = "keepers", "node"
     UNSAVED_IMAGES = "unsaved-images", "swarm/unsaved-images"
-    PROMOTIONS = "promotions", "node/"
-    CONFLICTS = "conflicts", "node/"
+    PROMOTIONS = "promotions", "node"
+    CONFLICTS = "conflicts", "node"
     # These only add hints and explanations.
     PLACEMENTS = "placements"
     HOST_LOSSES = "host-losses"
@@ -69,10 +69,10 @@ class Check(Enum):
     CANARIES = "canaries"
     SUBJECTS = "subjects"
 
-    def __init__(self, label: str, *prefixes: str) -> None:
+    def __init__(self, label: str, *scopes: str) -> None:
         self.label = label
         self.problem_id = f"swarm/check/{label}"
-        self.prefixes = prefixes
+        self.scopes = scopes
 
 
 class Checks:
@@ -112,9 +112,10 @@ class Checks:
             error, detail = describe(self.errors[key])
             title = f"The check of {check.label.replace('-', ' ')} has failed"
             yield Problem(
-                id=check.problem_id,
                 severity=Severity.ERROR,
                 kind="swarm",
+                subject_id="check",
+                aspect=check.label,
                 name="",
                 title=title if is_limited else f"{title}: {error}",
                 cause="This status lacks what the check would have found. All other checks have run.",
@@ -125,9 +126,10 @@ class Checks:
         for key, service in self.unexamined.items():
             error, detail = describe(self.errors[key])
             yield Problem(
-                id=unexamined_id(service),
                 severity=Severity.ERROR,
                 kind="service",
+                subject_id=service.id,
+                aspect=_UNEXAMINED,
                 name=service.spec.name,
                 title=f"The health of service {service.spec.name} is unknown: {error}",
                 cause="pyswarm has failed to examine the service. That does not affect its tasks.",
@@ -139,14 +141,15 @@ class Checks:
 
 def unexamined_id(service: Service) -> str:
     """Returns the ID of the problem that a service's health is unknown."""
-    return f"service/{service.id}{_UNEXAMINED}"
+    return ProblemKey("service", service.id, _UNEXAMINED).id
 
 
-def is_unchecked(problem_id: str, listed: Iterable[Problem]) -> bool:
+def is_unchecked(key: ProblemKey, listed: Sequence[Problem]) -> bool:
     """Returns whether a status with the problems ``listed`` may lack this problem only because a check has failed.
     A drained node is a problem only while a service waits for it, so that problem depends on every service.
     """
     listed_ids = {problem.id for problem in listed}
-    if problem_id == INACTIVE_PROBLEM_ID and any(other.endswith(_UNEXAMINED) for other in listed_ids):
+    if key.id == INACTIVE_PROBLEM_ID and any(problem.aspect == _UNEXAMINED for problem in listed):
         return True
-    return any(check.problem_id in listed_ids and problem_id.startswith(check.prefixes) for check in Check)
+    scopes = {key.kind, key._replace(aspect="").id}
+    return any(check.problem_id in listed_ids and not scopes.isdisjoint(check.scopes) for check in Check)

@@ -30,9 +30,10 @@ def comparison_problems(view: View) -> Iterator[Problem]:
         attempt, backups = failed.get(compare.lock_of(volume)), by_uid.get(volume.uid)
         if attempt is not None and backups and compare.can_compare(view, volume, backups[-1]):
             yield Problem(
-                id=f"backup/{volume.id}/comparison",
                 severity=Severity.WARNING,
                 kind="backup",
+                subject_id=volume.id,
+                aspect="comparison",
                 name=attempt.spec.name,
                 title=f"Volume {attempt.spec.name} cannot be compared with its backup",
                 since=attempt.updated_at,
@@ -46,9 +47,10 @@ def _mismatch_problem(backup: Backup, mismatch: Mismatch) -> Problem:
     # Notifications send commands to outside services, which must not learn the names of files.
     download = command_line("pyswarm backup download", ref, option("--path", "FILE"), option("-o", "COPY"))
     return Problem(
-        id=f"backup/{backup.repository.volume_id}/mismatch/{ref}",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id=backup.repository.volume_id,
+        aspect=f"mismatch/{ref}",
         name=on_host(backup.spec.hostname, backup.spec.name),
         title=f"Files of volume {backup.spec.name} differ from backup {ref}",
         since=mismatch.found_at,

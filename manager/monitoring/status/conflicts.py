@@ -20,9 +20,10 @@ def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) 
             continue
         name, others = node.display_name, abridged([f"{h.hostname} at {h.addr}" for h in hosts], MAX_NAMED)
         yield Problem(
-            id=f"node/{node_id}/conflict",
             severity=Severity.WARNING,
             kind="node",
+            subject_id=node_id,
+            aspect="conflict",
             name=name,
             title=f"Another host claims to be node {name}",
             cause=(

@@ -47,9 +47,9 @@ def damage_problems(view: View) -> Iterator[Problem]:
         is_settled = newest.verified_at is not None and newest.verified_at > attempt.updated_at
         if records.is_reachable(view, repository) and not is_settled:
             yield Problem(
-                id=f"backup/{attempt.spec.volumes[0]}",
                 severity=Severity.WARNING,
                 kind="backup",
+                subject_id=attempt.spec.volumes[0],
                 name=attempt.spec.name,
                 title=f"The backups of volume {newest.spec.name} cannot be verified",
                 since=attempt.updated_at,
@@ -78,9 +78,10 @@ def _eviction_problems(view: View) -> Iterator[Problem]:
             what = f": {own[-1].result}" if own[-1].result else ""
             earlier = f" That has happened {len(own)} times within a day." if len(own) > 1 else ""
             yield Problem(
-                id=f"backup/evicted/{node.id}",
                 severity=Severity.WARNING,
                 kind="backup",
+                subject_id="evicted",
+                aspect=node.id,
                 name=node.display_name,
                 title=f"Backups on {node.display_name} were deleted for lack of space{what}",
                 since=own[0].created_at,
@@ -99,9 +100,10 @@ def _trash_problems(view: View) -> Iterator[Problem]:
             continue
         for loss in space.trash_losses:
             yield Problem(
-                id=f"node/{node.id}/trash/{loss.entry_id}",
                 severity=Severity.WARNING,
                 kind="node",
+                subject_id=node.id,
+                aspect=f"trash/{loss.entry_id}",
                 name=node.display_name,
                 title=f"The trash of {node.display_name} has deleted {loss.names} early",
                 cause=f"Its disk was short of space or inodes, and that freed {human_bytes(loss.disk_bytes)}.",
@@ -119,9 +121,10 @@ def _single_host_problems(view: View, now: datetime) -> Iterator[Problem]:
         if (attempt := failed.get(redundancy.lock_of(uid))) is not None:
             spec = backups[-1].spec
             yield Problem(
-                id=f"backup/{uid}/copy",
                 severity=Severity.WARNING,
                 kind="backup",
+                subject_id=uid,
+                aspect="copy",
                 name=on_host(spec.hostname, spec.name),
                 title=f"Backups of volume {spec.name} are on one host only",
                 since=attempt.updated_at,
@@ -145,9 +148,10 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
             backup_command = command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name))
     remedy, commands = _damage_remedy(bad, good, backup_command)
     return Problem(
-        id=f"backup/{uid}/damage",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id=uid,
+        aspect="damage",
         name=on_host(hostname, name),
         title=f"Backups of volume {name} {_verdict(bad)}",
         since=min((backup.checked_at for backup in bad if backup.checked_at is not None), default=None),

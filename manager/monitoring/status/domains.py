@@ -42,9 +42,10 @@ def request_problems(view: View, availability: Mapping[str, Availability]) -> It
 def _no_proxy_problem(services: Sequence[Service], why: DomainProblem) -> Problem:
     first_name = min(service.endpoint.domains[0].name for service in services)
     return Problem(
-        id="domain/all/proxy",
         severity=Severity.ERROR,
         kind="domain",
+        subject_id="all",
+        aspect="proxy",
         name=first_name,
         title="No host serves the domains",
         cause=sentence(why.text),
@@ -95,9 +96,10 @@ def _problem(
         title = f"Domains {names} {'are unavailable' if is_error else 'answer most requests with an error'}"
     return Problem(
         # Warning and error share the id, so that one outage is announced as one problem.
-        id=f"domain/{service.id}/requests",
         severity=Severity.ERROR if is_error else Severity.WARNING,
         kind="domain",
+        subject_id=service.id,
+        aspect="requests",
         name=domains[0].name,
         title=title,
         since=since,
@@ -133,9 +135,9 @@ def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
         remedy = instruction(found.hint or "remove the cause")
         failure = record.failure if found.due is not None else None
         yield Problem(
-            id=f"domain/{name}",
             severity=Severity.ERROR if is_failed else Severity.WARNING,
             kind="domain",
+            subject_id=name,
             name=name,
             title=f"Domain {name} {'has no valid certificate' if is_failed else 'needs a new certificate'}",
             since=failure.at if failure is not None else None,
@@ -149,9 +151,10 @@ def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
 
 def _revocation_problem(name: str, why: DomainProblem) -> Problem:
     return Problem(
-        id=f"domain/{name}/revocation",
         severity=Severity.WARNING,
         kind="domain",
+        subject_id=name,
+        aspect="revocation",
         name=name,
         title=f"The revocation for domain {name} is not complete",
         cause=sentence(why.text),

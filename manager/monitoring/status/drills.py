@@ -41,9 +41,10 @@ def drill_problems(view: View) -> Iterator[Problem]:
 
 def _restore_problem(view: View, project: str, result: DrillResult) -> Problem:
     return Problem(
-        id=f"backup/drill/{project}/restore",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id="drill",
+        aspect=f"{project}/restore",
         name=project,
         title=f"A drill could not restore the backups of project {project}",
         since=result.at,
@@ -73,9 +74,10 @@ def _shortfall_problem(view: View, drills: ProjectDrills, expected: str) -> Prob
             f"The label {DRILL_SKIP_LABEL}=true leaves a service out."
         )
     return Problem(
-        id=f"backup/drill/{project}/level",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id="drill",
+        aspect=f"{project}/level",
         name=project,
         title=f"The drills of project {project} {shortfall}",
         since=last.at,

@@ -15,9 +15,9 @@ def repeated_elections(stalled_leaders: int) -> Iterator[Problem]:
     """
     if stalled_leaders >= _REPEATED:
         yield Problem(
-            id="swarm/elections",
             severity=Severity.WARNING,
             kind="swarm",
+            subject_id="elections",
             name="",
             title="The managers keep electing new leaders",
             cause=f"A leader was replaced {stalled_leaders} times because it did not answer, although it was "

@@ -35,9 +35,10 @@ def hanging_removals(failures: Iterable[NodeFailure]) -> Iterator[Problem]:
     for node, failure in failures:
         if failure.part == REMOVAL_PART and not node.description.engine_error:
             problem = Problem(
-                id=f"node/{node.id}/removal",
                 severity=Severity.WARNING,
                 kind="node",
+                subject_id=node.id,
+                aspect="removal",
                 name=node.display_name,
                 title=f"Node {node.display_name} cannot remove an ended task",
                 cause="The node keeps trying. Until then, the task's container or volumes stay on the host.",
@@ -59,9 +60,10 @@ def _problem(view: View, node: Node, tasks: Sequence[Task]) -> Problem:
     subject = "a task" if len(tasks) == 1 else "tasks"
     commands = (command_line("pyswarm service why", first.service_name),)
     return Problem(
-        id=f"node/{node.id}/steps",
         severity=Severity.WARNING,
         kind="node",
+        subject_id=node.id,
+        aspect="steps",
         name=name,
         title=f"Node {name} is stuck on {subject}",
         cause=f"The node keeps trying, but makes no progress with {abridged([t.name for t in tasks], MAX_NAMED)}.",

@@ -86,9 +86,10 @@ def _route_problem(node: Node, network: Network, route: HostRoute, *, is_up: boo
             "stopped."
         )
     return Problem(
-        id=f"network/{node.id}/route/{network.id}",
         severity=Severity.WARNING,
         kind="network",
+        subject_id=node.id,
+        aspect=f"route/{network.id}",
         name=name,
         title=f"A route of {name} overlaps with the network {network.spec.name}",
         cause=f"The network's subnet {network.subnet} overlaps with {route.described_for(name)}. {effect}",
@@ -102,9 +103,10 @@ def _diversion_problem(node: Node, device: str) -> Problem:
     name = node.display_name
     rule = quoted_command("ip rule add priority 5000 from", node.effective_data_path_addr, "lookup", "main")
     return Problem(
-        id=f"network/{node.id}/diverted",
         severity=Severity.ERROR,
         kind="network",
+        subject_id=node.id,
+        aspect="diverted",
         name=name,
         title=f"A route of {name} takes the packets for the swarm's tunnel",
         cause=f"Probes through the tunnel fail, and {name} sends the packets for other hosts through "
@@ -118,9 +120,10 @@ def _diversion_problem(node: Node, device: str) -> Problem:
 def _ruleset_problem(node: Node, path: str) -> Problem:
     name = node.display_name
     return Problem(
-        id=f"network/{node.id}/saved-ruleset",
         severity=Severity.WARNING,
         kind="network",
+        subject_id=node.id,
+        aspect="saved-ruleset",
         name=name,
         title=f"Node {name} will boot without its firewall",
         cause=f"Its saved ruleset {path} has the table of a routed network. That table names a device that does "
@@ -156,9 +159,10 @@ def _shared_addr(holder: Node, owner: Node) -> tuple[set[str], Problem]:
 
 def _addr_problem(node: Node, title: str, cause: str, remedy: str) -> Problem:
     return Problem(
-        id=f"network/{node.id}/address",
         severity=Severity.ERROR,
         kind="network",
+        subject_id=node.id,
+        aspect="address",
         name=node.display_name,
         title=title,
         cause=f"{cause}, so packets between hosts go astray.",
@@ -170,9 +174,10 @@ def _addr_problem(node: Node, title: str, cause: str, remedy: str) -> Problem:
 def _conntrack_problem(node: Node, usage: ConntrackUsage) -> Problem:
     name = node.display_name
     return Problem(
-        id=f"network/{node.id}/conntrack",
         severity=Severity.ERROR if usage.is_full else Severity.WARNING,
         kind="network",
+        subject_id=node.id,
+        aspect="conntrack",
         name=name,
         title=f"The connection tracking table of {name} is {usage.state}",
         cause=f"It has {usage.entries} of {usage.limit} entries. At the limit, the kernel drops new connections "

@@ -16,9 +16,10 @@ def ipv6_port_problem(node: Node, faults: Iterable[str]) -> Problem:
     """
     name = node.display_name
     return Problem(
-        id=f"network/{node.id}/ipv6",
         severity=Severity.WARNING,
         kind="network",
+        subject_id=node.id,
+        aspect="ipv6",
         name=name,
         title=f"Published ports do not answer over IPv6 on {name}",
         cause=sentence(one_line("; ".join(faults), _MAX_CAUSE_CHARS)),

@@ -82,9 +82,10 @@ def _problem(
 ) -> Problem:
     hostname = view.nodes.display_name(volume.node_id)
     return Problem(
-        id=f"backup/{volume.id}/{aspect}",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id=volume.id,
+        aspect=aspect,
         name=on_host(hostname, volume.spec.name),
         title=f"Volume {volume.spec.name} on {hostname} {what}",
         cause=cause,

@@ -50,9 +50,10 @@ def _problem(service: Service) -> Problem:
         effect = "A new task uses any image of that name that a registry or its host has, or fails"
         remedy = "Build, load or pull the image on a manager, and update the service."
     return Problem(
-        id=f"service/{service.id}/image",
         severity=Severity.ERROR if is_build and is_active else Severity.WARNING,
         kind="service",
+        subject_id=service.id,
+        aspect="image",
         name=name,
         title=f"{'Job' if service.spec.mode.is_job else 'Service'} {name} has lost its image",
         cause=f"No host has the deployed image {image} any more, as after 'docker image prune -a'. {effect}.",

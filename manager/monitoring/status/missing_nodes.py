@@ -25,9 +25,10 @@ def silence_problems(node: Node, now: datetime) -> Iterator[Problem]:
     is_missing = now - since > OUTAGE_GRACE and not may_be_off
     if is_missing or status.is_suspect:
         yield Problem(
-            id=f"node/{node.id}/heartbeats",
             severity=Severity.ERROR if is_missing else Severity.WARNING,
             kind="node",
+            subject_id=node.id,
+            aspect="heartbeats",
             name=name,
             title=f"Node {name} is disconnected",
             since=since,
@@ -43,7 +44,7 @@ def as_error_if_lasting(
     """Returns a problem of an unreachable manager's node, as an error if it says that the manager does not work
     and has lasted. ``first_seen`` has the starts of the problems in the previous status.
     """
-    if not problem.id.endswith("/role"):
+    if problem.aspect != "role":
         return problem
     since = min(first_seen.get((problem.id, severity), now) for severity in Severity)
     return replace(problem, severity=Severity.ERROR, since=since) if now - since > OUTAGE_GRACE else problem

@@ -108,9 +108,10 @@ def _problem(view: View, volume: Volume) -> Problem:
             rest = []
         remedy = " Or ".join([instruction(first), *(f"{way}." for way in rest)])
     return Problem(
-        id=f"volume/{volume.id}/missing",
         severity=Severity.ERROR if any(binds(view, claim) for claim in volume.claims) else Severity.WARNING,
         kind="volume",
+        subject_id=volume.id,
+        aspect="missing",
         name=on_host(hostname, name),
         title=f"Volume {name} is {'missing' if Dataset(volume).is_missing_on_host else 'outdated'} on {hostname}",
         cause=f"{_cause(view, volume)} {_effect_on_tasks(view, volume)}",

@@ -106,9 +106,9 @@ def leader_problem(
             f"Only if {condition}, run this on one of the remaining managers to make it the only manager."
         )
     return Problem(
-        id=LEADER_PROBLEM_ID,
         severity=Severity.ERROR,
         kind="swarm",
+        subject_id="leader",
         name="",
         title=title,
         since=no_leader.since,
@@ -125,7 +125,8 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
     names, is_one = abridged([node.display_name for node in ordered], MAX_NAMED), len(ordered) == 1
     state = " or ".join(sorted({why_closed(node) for node in ordered}))
     return Problem(
-        id=INACTIVE_PROBLEM_ID,
+        id=INACTIVE_PROBLEM_ID,  # It stays the same when the kind changes.
+        subject_id="inactive",
         severity=Severity.ERROR,
         kind="node" if is_one else "swarm",
         name=names if is_one else "",
@@ -244,7 +245,7 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
     doctor = f"Run 'pyswarm doctor' on {name}."
     if description.proxy_error:
         title, cause = f"The HTTPS proxy does not work on {name}", sentence(description.proxy_error)
-        yield last_known(node, _problem(node, "/proxy", title, cause, doctor, severity=Severity.WARNING))
+        yield last_known(node, _problem(node, "proxy", title, cause, doctor, severity=Severity.WARNING))
     if node.status.state is not NodeState.READY:
         return
     found: list[tuple[str, str, str, str]] = []
@@ -262,7 +263,7 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         remedy = f"If {quoted_command('pyswarm node reboot', name)} no longer runs, run it again."
         found.append(("reboot", f"Node {name} is being rebooted", cause, remedy))
     for aspect, title, cause, remedy in found:
-        yield _problem(node, f"/{aspect}", title, cause, remedy, severity=Severity.WARNING)
+        yield _problem(node, aspect, title, cause, remedy, severity=Severity.WARNING)
 
 
 def _disk_problems(node: Node, usage: NodeUsage | None) -> Iterator[Problem]:
@@ -272,7 +273,7 @@ def _disk_problems(node: Node, usage: NodeUsage | None) -> Iterator[Problem]:
         if usage is not None and _is_exhausted(usage):
             severity, state = Severity.ERROR, "full"
         remedy = f"Remove unused images and volumes, or enlarge the disk. 'pyswarm doctor' on {name} checks it."
-        yield _problem(node, "/disk", f"The disk of node {name} is {state}", cause, remedy, severity=severity)
+        yield _problem(node, "disk", f"The disk of node {name} is {state}", cause, remedy, severity=severity)
 
 
 def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Problem]:
@@ -285,7 +286,7 @@ def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Probl
             name, way = node.display_name, "ahead of" if ahead_s > 0 else "behind"
             yield _problem(
                 node,
-                "/clock",
+                "clock",
                 f"The clock of node {name} differs from the others",
                 f"It is {_rounded_duration(abs(ahead_s))} {way} the other nodes' clocks. "
                 "Schedules and certificates depend on the clocks.",
@@ -338,9 +339,10 @@ def _problem(
     severity: Severity = Severity.ERROR,
 ) -> Problem:
     return Problem(
-        id=f"node/{node.id}{aspect}",
         severity=severity,
         kind="node",
+        subject_id=node.id,
+        aspect=aspect,
         name=node.display_name,
         title=title,
         since=since,

@@ -5,7 +5,7 @@ status. Pure.
 from collections.abc import Iterator
 
 from pyswarm.common.command_lines import command_line, quoted_command
-from pyswarm.common.types.notify import HEARTBEAT, NotifyTarget, failure_id
+from pyswarm.common.types.notify import HEARTBEAT, NotifyTarget
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
@@ -35,9 +35,10 @@ def delivery_problems(view: View) -> Iterator[Problem]:
                 "This warning ends after a successful test, or after a day."
             )
         yield Problem(
-            id=failure_id(target.name),
             severity=Severity.WARNING,
             kind="swarm",
+            subject_id="notify",
+            aspect=target.name,
             name=target.name,
             title=title,
             since=target.failing_since,
@@ -49,9 +50,10 @@ def delivery_problems(view: View) -> Iterator[Problem]:
 
 def _flaw_problem(target: NotifyTarget) -> Problem:
     return Problem(
-        id=f"{failure_id(target.name)}/url",
         severity=Severity.WARNING,
         kind="swarm",
+        subject_id="notify",
+        aspect=f"{target.name}/url",
         name=target.name,
         title=f"Notifications to {target.name} may not arrive",
         cause=sentence(target.flaw),

@@ -49,9 +49,10 @@ def _problem(node: Node, name: str, containers: Sequence[str]) -> Problem:
     if not is_path(name):
         remedy += f" The swarm then keeps the outdated data as {name}-unsent."
     return Problem(
-        id=f"volume/{volume_id(node.id, name)}/outdated",
         severity=Severity.WARNING,
         kind="volume",
+        subject_id=volume_id(node.id, name),
+        aspect="outdated",
         name=on_host(hostname, name),
         title=f"{users} an outdated copy of {name} on {hostname}",
         cause="The current data is on another host. No task starts on this copy, and nothing backs it up.",

@@ -98,9 +98,10 @@ def _part_problem(view: View, of_part: Sequence[NodeFailure], *, is_limited: boo
     service_ids = {service_id for found in of_part for service_id in _service_ids(view, found)}
     services = filter(None, map(view.services.get, service_ids))
     return Problem(
-        id=f"node/{node.id}/failure/{failure.process}/{failure.part}",
         severity=Severity.ERROR,
         kind="node",
+        subject_id=node.id,
+        aspect=f"failure/{failure.process}/{failure.part}",
         name=node.display_name,
         title=title if is_limited and not failure.object_id else f"{title}: {failure.error}",
         since=failure.since,
@@ -127,9 +128,10 @@ def _process_problem(node: Node, failure: Failure, error: str) -> Problem:
         cause = "It is not started again, as that would not help. It does not count for the quorum."
         remedy = f"Fix the error, and restart pyswarmd on {name}. {REPORT_REMEDY}"
     return Problem(
-        id=f"node/{node.id}/{failure.kind.value}/{failure.process}",
         severity=severity,
         kind="node",
+        subject_id=node.id,
+        aspect=f"{failure.kind.value}/{failure.process}",
         name=name,
         title=f"{title}: {error}" if error else title,
         since=failure.since,

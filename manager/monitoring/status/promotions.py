@@ -41,9 +41,10 @@ def stalled_promotions(view: View, pending: Mapping[str, datetime], now: datetim
         ):
             name = node.display_name
             yield Problem(
-                id=f"node/{node.id}/role",
                 severity=Severity.WARNING,
                 kind="node",
+                subject_id=node.id,
+                aspect="role",
                 name=name,
                 title=f"Node {name} does not work as a manager",
                 cause="It was promoted, but has not joined the managers, and does not count for the quorum.",

@@ -15,9 +15,10 @@ def keeper_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem]:
     for node_id, fault in faults.items():
         if (node := view.nodes.get(node_id)) is not None:
             problem = Problem(
-                id=f"node/{node.id}/keeper",
                 severity=Severity.WARNING,
                 kind="node",
+                subject_id=node.id,
+                aspect="keeper",
                 name=node.display_name,
                 title=f"A prune on node {node.display_name} can delete volumes of services",
                 cause="The container pyswarm-keeper, which protects them, cannot start.",
@@ -35,9 +36,9 @@ def unsaved_image_problems(view: View, unmet: Collection[SavingNeed]) -> Iterato
     hosts = sorted(node.display_name for node in map(view.nodes.get, node_ids) if node is not None)
     if hosts:
         yield Problem(
-            id="swarm/unsaved-images",
             severity=Severity.WARNING,
             kind="swarm",
+            subject_id="unsaved-images",
             name="images",
             title="A prune can delete images that may be in no registry",
             cause=f"The images of {abridged(services, MAX_NAMED)} could not be saved outside Docker Engine.",

@@ -200,7 +200,7 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
     hints = _hints(view, facts, {problem.id for problem in found}, checks)
     subjects: dict[str, ProblemSubject] = {}
     with checks.running(Check.SUBJECTS):
-        subjects = subjects_of(view, (problem.id for problem in found))
+        subjects = subjects_of(view, (problem.key for problem in found))
     found += checks.problems(is_limited=facts.is_limited)
     problems = sorted(
         (_with_affected_and_since(problem, affected.get(problem.id, ()), facts) for problem in found), key=_rank
@@ -570,9 +570,10 @@ def firewall_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem
         if (node := view.nodes.get(node_id)) is not None and node.status.state is NodeState.READY:
             name = node.display_name
             yield Problem(
-                id=f"network/{node_id}/firewall",
                 severity=Severity.ERROR,
                 kind="network",
+                subject_id=node_id,
+                aspect="firewall",
                 name=name,
                 title=f"The firewall of {name} blocks its containers",
                 cause=sentence(fault),

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
+from pyswarm.common.services.replicas import ended_at, has_given_up
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.update_messages import split_at_quotes
 from pyswarm.common.types import (
@@ -28,7 +29,7 @@ from pyswarm.manager.monitoring.status.failures import Explanation, explain_fail
 from pyswarm.manager.monitoring.status.missing_tasks import explain_missing
 from pyswarm.manager.monitoring.status.open_ports import ignored_label
 from pyswarm.manager.monitoring.status.own_failures import NodeFailure
-from pyswarm.manager.monitoring.status.shortfall import Shortfall, has_given_up, shortfall_of
+from pyswarm.manager.monitoring.status.shortfall import Shortfall, shortfall_of
 from pyswarm.manager.monitoring.status.slots import (
     PLACEMENT_GRACE,
     SlotTrouble,
@@ -42,7 +43,7 @@ from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_as_meant, ended_unasked
-from pyswarm.manager.tasks.orchestrator.dirty import has_other_build
+from pyswarm.manager.tasks.orchestrator.dirty import has_other_build, is_same_release
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.past_failures import deleted_failures
 from pyswarm.manager.tasks.orchestrator.why import why_no_node
@@ -95,9 +96,13 @@ def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
 
 
 def _with_missing(troubles: list[SlotTrouble], shortfall: Shortfall) -> list[SlotTrouble]:
-    """Returns the troubles together with one for each overdue replica that none of them explains."""
-    if not shortfall.overdue:
+    """Returns the troubles together with one for each overdue replica that none of them explains. No trouble
+    begins later than its replica's outage.
+    """
+    if not (troubles or shortfall.overdue):
         return troubles
+    began = {gap.task.slot_key: gap.since for gap in shortfall.gaps if gap.task is not None}
+    troubles = [t._replace(since=min(t.since, began.get(t.task.slot_key, t.since))) for t in troubles]
     explained = {trouble.task.slot_key for trouble in troubles if trouble.symptom < Symptom.MISSING}
     missing = [
         SlotTrouble(Symptom.MISSING, gap.task, gap.since)
@@ -193,9 +198,9 @@ def _problem(
     severity: Severity = Severity.ERROR,
 ) -> Problem:
     return Problem(
-        id=f"service/{service.id}",
         severity=severity,
         kind="service",
+        subject_id=service.id,
         name=service.spec.name,
         title=f"{'Job' if service.spec.mode.is_job else 'Service'} {service.spec.name} {explanation.what}",
         since=since,
@@ -361,11 +366,11 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
     is_rolled_back = update.state in (rollback.ROLLBACK_STARTED, rollback.ROLLBACK_COMPLETED)
     if not is_rolled_back or service.previous_spec is not None or now - update.started_at > ROLLBACK_NOTICE:
         return None
-    failed = _last_failed(
-        task
-        for task in view.tasks.by_service(service.id)
-        if task.created_at <= update.started_at and not _has_present_version(service, task)
-    ) or _deleted_crash(view, service, update.started_at)
+    earlier = (task for task in view.tasks.by_service(service.id) if task.created_at <= update.started_at)
+    others = sorted((t for t in earlier if not _has_present_version(service, t)), key=lambda t: t.created_at)
+    # The tasks of versions that were given up before are still in the store.
+    failed = _last_failed(task for task in others if is_same_release(task, others[-1]))
+    failed = failed or _deleted_crash(view, service, update.started_at)
     if failed is None:
         tasks = command_line("pyswarm service ps --no-trunc", name)
         explanation = _explain_update("was rolled back", update, "Fix the update, and repeat it.", (tasks,))
@@ -429,7 +434,8 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
             remedy=f"{explanation.remedy} Then start the update again{or_undo}.",
             commands=(*explanation.commands, *commands),
         )
-    return _problem(service, _with_lost_settings(view, service, explanation), update.started_at, failed)
+    since = service.updated_at if failed is None else max(ended_at(failed), update.started_at or EPOCH)
+    return _problem(service, _with_lost_settings(view, service, explanation), since, failed)
 
 
 def _with_lost_settings(view: View, service: Service, explanation: Explanation) -> Explanation:

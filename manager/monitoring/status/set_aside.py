@@ -28,9 +28,10 @@ def _problems(view: View, node: Node, copies: Sequence[VolumeInfo]) -> Iterator[
         name, host = one_line(copy.name, _MAX_NAME_CHARS), node.display_name
         if copy.is_name_taken:
             yield Problem(
-                id=f"volume/{volume_id(node.id, name)}/name",
                 severity=Severity.WARNING,
                 kind="volume",
+                subject_id=volume_id(node.id, name),
+                aspect="name",
                 name=on_host(host, name),
                 title=f"Containers on {host} cannot mount the copy {name}",
                 cause="The copy's files are intact, but the engine has other files under its name.",
@@ -38,9 +39,10 @@ def _problems(view: View, node: Node, copies: Sequence[VolumeInfo]) -> Iterator[
             )
         if copy.is_unsheltered:
             yield Problem(
-                id=f"volume/{volume_id(node.id, name)}/unsheltered",
                 severity=Severity.WARNING,
                 kind="volume",
+                subject_id=volume_id(node.id, name),
+                aspect="unsheltered",
                 name=on_host(host, name),
                 title=f"A prune on the engine of {host} would delete the copy {name}",
                 cause="The copy is set aside, but cannot be moved out of the engine's volumes, because they "

@@ -20,19 +20,15 @@ from enum import IntEnum
 from itertools import takewhile
 from typing import NamedTuple
 
-from pyswarm.common.causes import OVERDUE_CAUSES, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.docker.update_order import serves_clients
+from pyswarm.common.services.replicas import ended_at, has_given_up, state_of
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.types import RestartPolicy, Service, Task, TaskState
+from pyswarm.common.types.status import ReplicaHealth
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.shortfall import (
-    ended_at,
-    has_given_up,
-    is_server,
-    is_stopping,
-    starts_until,
-)
+from pyswarm.manager.monitoring.status.shortfall import is_stopping, starts_until
 from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.former_writers import FormerWriters
@@ -51,6 +47,7 @@ MIN_RECOVERY, MAX_RECOVERY = timedelta(seconds=30), timedelta(minutes=10)
 _REPORT_TIME = timedelta(seconds=2)
 #: A task that exits with 0 sooner than this has not started properly, unless it is meant to run periodically.
 _PROPER_START = timedelta(seconds=10)
+_WITHOUT_NODE = (ReplicaHealth.UNPLACED, ReplicaHealth.STRANDED, ReplicaHealth.HELD)
 _DEFAULT_DELAY_S = RestartPolicy().effective_delay_s
 
 
@@ -163,19 +160,19 @@ def _starts_well(task: Task, now: datetime) -> bool:
 
 
 def _trouble(view: View, service: Service, task: Task, now: datetime) -> SlotTrouble | None:
-    status = task.status
+    status, state = task.status, state_of(service, task, view.nodes.get(task.node_id))
     if task.node_id and not task.slot and is_gone(view, task.node_id):
         return None  # a global service has no task on such a node
-    if status.is_paused:
+    if state is ReplicaHealth.PAUSED:
         return SlotTrouble(Symptom.PAUSED, task, status.timestamp)
-    if TaskCause.HELD in status.causes and not _has_outdated_volume(view, task):
+    if state is ReplicaHealth.HELD and not _has_outdated_volume(view, task):
         return None  # an operation on its volume shows its own progress
-    is_refused = status.state is TaskState.PENDING and status.err and not task.waiting_for
+    is_refused = state in _WITHOUT_NODE and not task.waiting_for
     if is_refused or FormerWriters(view).silent_writer(task) is not None:
         is_late = now - task.created_at > PLACEMENT_GRACE
         return SlotTrouble(Symptom.UNPLACED, task, task.created_at) if is_late else None
     failures = _consecutive_failures(view, service, task)
-    if OVERDUE_CAUSES.intersection(status.causes) and (not failures or _has_outlived(task, failures[0], now)):
+    if state is ReplicaHealth.UNREADY and (not failures or _has_outlived(task, failures[0], now)):
         return SlotTrouble(Symptom.UNREADY, task, task.created_at)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
@@ -263,7 +260,7 @@ def _has_failed(service: Service, task: Task) -> bool:
     if task.status.state is not TaskState.COMPLETE:
         return ended_unasked(task)
     policy = task.spec.restart_policy
-    is_periodic = policy.effective_delay_s > _DEFAULT_DELAY_S and not is_server(service)
+    is_periodic = policy.effective_delay_s > _DEFAULT_DELAY_S and not serves_clients(service)
     should_stay = policy.condition == "any" and not is_periodic and _run_time(task) < _PROPER_START
     return should_stay and not service.spec.mode.is_job and ended_unasked(task)
 

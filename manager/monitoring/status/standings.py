@@ -45,7 +45,7 @@ def standings_of(
     of_stack: dict[str, str] = {}
     for problem in problems:
         if problem.kind in ("node", "network"):
-            of_node.setdefault(problem.id.partition("/")[2].partition("/")[0], problem)
+            of_node.setdefault(problem.subject_id, problem)
         for name in (problem.name, *problem.affected) if problem.kind == "service" else problem.affected:
             of_service.setdefault(name, problem.title)
         if (subject := subjects.get(problem.id)) is not None:

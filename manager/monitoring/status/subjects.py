@@ -3,25 +3,22 @@
 from collections.abc import Iterable
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.types.status import ProblemSubject
+from pyswarm.common.types.status import ProblemKey, ProblemSubject
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import only_project
 from pyswarm.manager.resources.volume_records.naming import backed_up_bytes, display_name
 
 
-def subjects_of(view: View, problem_ids: Iterable[str]) -> dict[str, ProblemSubject]:
-    """Returns the subjects by problem ID, for the IDs of the form ``KIND/OBJECT[/ASPECT]`` whose object is the ID
-    of a service, or the ID or ``uid`` of a volume.
-    """
+def subjects_of(view: View, keys: Iterable[ProblemKey]) -> dict[str, ProblemSubject]:
+    """Returns the subjects by problem ID, for the problems that are about a service or a volume."""
     by_uid = {volume.uid: volume for volume in view.volumes.values() if volume.uid}
     sizes, found = backed_up_bytes(view.backups.values()), {}
-    for problem_id in problem_ids:
-        key = problem_id.partition("/")[2].partition("/")[0]
-        if (service := view.services.get(key)) is not None:
+    for key in keys:
+        if (service := view.services.get(key.subject_id)) is not None:
             name, project = service.spec.name, service.spec.labels.get(STACK_LABEL, "")
-            found[problem_id] = ProblemSubject(project=project, name=name, display_name=name)
-        elif (volume := view.volumes.get(key) or by_uid.get(key)) is not None:
-            found[problem_id] = ProblemSubject(
+            found[key.id] = ProblemSubject(project=project, name=name, display_name=name)
+        elif (volume := view.volumes.get(key.subject_id) or by_uid.get(key.subject_id)) is not None:
+            found[key.id] = ProblemSubject(
                 project=only_project(view, [volume]),
                 name=volume.spec.name,
                 display_name=display_name(view, volume),

@@ -77,9 +77,10 @@ def service_notes(view: View, service_id: str) -> Iterator[str]:
 def _problem(view: View, volume: Volume, status: SyncStatus, found: _Finding) -> Problem:
     hostname = hostname_of(view, volume)
     return Problem(
-        id=f"volume/{volume.id}/standby",
         severity=found.severity,
         kind="volume",
+        subject_id=volume.id,
+        aspect="standby",
         name=f"{hostname}/{volume.spec.name}",
         title=f"Volume {volume.spec.name} on {hostname} {found.what}",
         since=status.since if status.condition is not Condition.CURRENT else None,

@@ -47,9 +47,9 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
         name = ready[blamed].display_name
         peers = abridged(sorted(ready[node_id].display_name for node_id in ends - {blamed}), MAX_NAMED)
         problem = Problem(
-            id=f"network/{blamed}",
             severity=Severity.ERROR,
             kind="network",
+            subject_id=blamed,
             name=name,
             title=f"The tunnel between {name} and {peers} is blocked",
             cause=f"The hosts are up, but probes through the tunnel fail: {paths[0].kind.error}. "

@@ -34,9 +34,10 @@ def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]
             continue
         hostname = hostname_of(view, record)
         problem = Problem(
-            id=f"volume/{record.id}/unrestorable",
             severity=Severity.WARNING,
             kind="volume",
+            subject_id=record.id,
+            aspect="unrestorable",
             name=on_host(hostname, record.spec.name),
             title=f"The backups of {record.spec.name} cannot be restored in place on {hostname}",
             cause=f"A restore would be refused, as {refusal.cause}.",

@@ -100,9 +100,10 @@ def _problem(view: View, node: Node, group: UnsentGroup) -> Problem:
         claim.service_name.removeprefix(f"{group.project}_") for copy in waiting for claim in copy.volume.claims
     )
     return _UnsentProblem(
-        id=f"volume/{first.id}/unsent",
         severity=Severity.WARNING,
         kind="volume",
+        subject_id=first.id,
+        aspect="unsent",
         name=on_host(host, first.spec.name),
         title=f"{subject} may lack writes that are only on {host}",
         cause=f"{', '.join(services) or 'The data'} failed over to older copies.",
@@ -164,11 +165,10 @@ def lasting_remedy(problem: Problem) -> str:
     return problem.lasting_remedy if isinstance(problem, _UnsentProblem) else problem.remedy
 
 
-def fate_of_unsent(view: View, problem_id: str, node_ids: Sequence[str]) -> str:
-    """Returns what has become of the unsent data on these nodes whose problem has ended, if that data may be lost.
-    Otherwise returns an empty text.
+def fate_of_unsent(view: View, source_id: str, node_ids: Sequence[str]) -> str:
+    """Returns what has become of a volume's unsent data on these nodes after its problem has ended, if that data
+    may be lost. Otherwise returns an empty text.
     """
-    source_id = problem_id.split("/")[1]
     record = view.volumes.get(source_id)
     if record is not None and not Dataset(record).is_missing_on_host:
         return ""

@@ -56,9 +56,9 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
     is_full = usage is not None and usage.used_bytes >= usage.size_bytes * FULL_RATIO
     ref = on_host(view.nodes.ref_of(node.id), name)
     return Problem(
-        id=f"volume/{volume.id}",
         severity=Severity.ERROR if is_full else Severity.WARNING,
         kind="volume",
+        subject_id=volume.id,
         name=on_host(node.display_name, name),
         title=f"Volume {name} on {node.display_name} is {'full' if is_full else 'nearly full'}",
         cause=f"{used} of its {human_bytes(size_bytes)} is used{', so writes fail' if is_full else ''}.",
@@ -212,9 +212,10 @@ def _schedule_problem(
     node: Node, volume: Volume, what: str, cause: str, remedy: str, commands: tuple[str, ...]
 ) -> Problem:
     return Problem(
-        id=f"backup/{volume.id}/schedule",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id=volume.id,
+        aspect="schedule",
         name=on_host(node.display_name, volume.spec.name),
         title=f"Volume {volume.spec.name} on {node.display_name} {what}",
         cause=cause,
@@ -228,9 +229,9 @@ def _backup_problem(
 ) -> Problem:
     name = volume.spec.name
     return Problem(
-        id=f"backup/{volume.id}",
         severity=Severity.WARNING,
         kind="backup",
+        subject_id=volume.id,
         name=on_host(node.display_name, name),
         title=f"The backup of volume {name} on {node.display_name} {what}",
         since=since,
@@ -254,9 +255,10 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
     if state.copied_at is None:
         title, risk = f"Volume {name} has no standby", "Only a backup could replace the volume."
     return Problem(
-        id=f"volume/{volume.id}/standby",
         severity=Severity.WARNING,
         kind="volume",
+        subject_id=volume.id,
+        aspect="standby",
         name=on_host(node.display_name, name),
         title=title,
         since=state.copied_at,

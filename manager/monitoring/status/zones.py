@@ -21,9 +21,10 @@ def zone_problems(view: View) -> Iterator[Problem]:
             if zone.spec.server:
                 options.append(option("--server", zone.spec.server))
             yield Problem(
-                id=f"domain/{zone.name}/zone",
                 severity=Severity.WARNING,
                 kind="domain",
+                subject_id=zone.name,
+                aspect="zone",
                 name=zone.name,
                 title=f"The DNS records of {zone.name} are not updated after a restore",
                 cause="The records still point to the hosts of the original swarm, which may be running.",
@@ -33,9 +34,10 @@ def zone_problems(view: View) -> Iterator[Problem]:
         elif zone.error:
             replace_secret = quoted_command("pyswarm secret update", secret_name(view, zone), "FILE")
             yield Problem(
-                id=f"domain/{zone.name}/zone",
                 severity=Severity.WARNING,
                 kind="domain",
+                subject_id=zone.name,
+                aspect="zone",
                 name=zone.name,
                 title=f"The DNS records of {zone.name} cannot be updated",
                 cause="New domains get no records, and records that point to a dead host are not removed.",
@@ -45,9 +47,10 @@ def zone_problems(view: View) -> Iterator[Problem]:
             )
         elif zone.failures:
             yield Problem(
-                id=f"domain/{zone.name}/zone",
                 severity=Severity.WARNING,
                 kind="domain",
+                subject_id=zone.name,
+                aspect="zone",
                 name=zone.name,
                 title=f"The DNS records of {abridged(sorted(zone.failures), MAX_NAMED)} cannot be updated",
                 cause="The provider has not made the change, so records may be missing or point to a dead host. "
@@ -58,9 +61,10 @@ def zone_problems(view: View) -> Iterator[Problem]:
             )
         for warning in zone_warnings(zone, tuple(view.nodes.values())):
             yield Problem(
-                id=f"domain/{zone.name}/zone/{warning.key}",
                 severity=Severity.WARNING,
                 kind="domain",
+                subject_id=zone.name,
+                aspect=f"zone/{warning.key}",
                 name=zone.name,
                 title=warning.title,
                 cause=sentence(warning.cause),

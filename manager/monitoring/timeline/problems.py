@@ -2,10 +2,10 @@
 
 - The notifications' rules say which problems count, and when a problem may only be hidden (``notify/alerts.py``).
 - A problem gets an entry once it has lasted for a minute, unless the entry of a crash, a failed update or a lost
-  host tells it already. The entry is written again if a warning becomes an error.
+  host tells it already. If a warning becomes an error, its entry ends and another begins.
 - The entry ends once the problem has been gone for a minute. A new leader ends none in its first two minutes.
-- A problem that returns within an hour continues its entry, and has to be gone twice as long each time, up to an
-  hour. That bounds the writes for a problem that comes and goes.
+- A problem that returns within an hour with the same title continues its entry, and has to be gone twice as long
+  each time, up to an hour. That bounds the writes for a problem that comes and goes.
 """
 
 from collections.abc import Iterator, Mapping
@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from pyswarm.common.text import one_line
 from pyswarm.common.types import NodeState
 from pyswarm.common.types.notify import Alert, Notifications
-from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.common.types.status import Problem, ProblemKey, Severity, SwarmStatus
 from pyswarm.common.types.timeline import TimelineEntry, TimelineKind
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.timeline import Timeline, affected_by_name
 from pyswarm.manager.monitoring.notify import alerts
-from pyswarm.manager.monitoring.timeline.entries import MAX_NODES, MAX_TEXT_CHARS, recent_entries
+from pyswarm.manager.monitoring.timeline.entries import MAX_NODES, MAX_TEXT_CHARS, is_repetition, recent_entries
 
 _RETURN_GAP = timedelta(hours=1)
 #: A task's report is stored a little after the time that the status gives for the problem, or before it.
@@ -52,10 +52,15 @@ def due_entries(
     for key, since_s in timers.present.items():
         problem, entry = problems[key], told.get(key)
         if entry is not None and entry.is_warning and problem.severity is Severity.ERROR:
-            yield replace(entry, text=one_line(problem.title, MAX_TEXT_CHARS), is_warning=False)
+            error = _begun(key, problem, status, view, 0)
+            if is_repetition(error, entry):
+                yield replace(entry, is_warning=False)
+            else:
+                yield replace(entry, until=status.time, is_open=False)
+                yield _continued(replace(error, at=status.time), timeline, status.time)
         elif entry is None and now_s - since_s >= alerts.ANNOUNCE_AFTER_S:
             begun = _begun(key, problem, status, view, now_s - since_s)
-            if not _is_told_otherwise(begun, timeline, status, view):
+            if not _is_told_otherwise(problem, begun, timeline, status, view):
                 yield _continued(begun, timeline, status.time)
     if now_s - timers.began_s >= alerts.NEW_LEADER_GRACE_S:
         yield from _ended(told, timers.absent, status, now_s)
@@ -64,7 +69,7 @@ def due_entries(
 def _begun(key: str, problem: Problem, status: SwarmStatus, view: View, age_s: float) -> TimelineEntry:
     subject = status.subjects.get(problem.id)
     # Unsent data is listed together for a node, whichever stacks it belongs to.
-    stacks = (subject.project,) if subject is not None and not key.endswith("/unsent") else ()
+    stacks = (subject.project,) if subject is not None and problem.aspect != "unsent" else ()
     seen_at = status.time - timedelta(seconds=age_s)
     return TimelineEntry(
         id=f"{key}/{view.index}",
@@ -82,13 +87,16 @@ def _begun(key: str, problem: Problem, status: SwarmStatus, view: View, age_s: f
     )
 
 
-def _is_told_otherwise(begun: TimelineEntry, timeline: Timeline, status: SwarmStatus, view: View) -> bool:
-    kind, _, object_id = begun.key.partition("/")
-    if kind == "node" and (node := view.nodes.get(object_id)) is not None:
-        return node.status.state is NodeState.DOWN
-    if kind != "service" or object_id not in view.services:
+def _is_told_otherwise(
+    problem: Problem, begun: TimelineEntry, timeline: Timeline, status: SwarmStatus, view: View
+) -> bool:
+    if begun.key != ProblemKey(problem.kind, problem.subject_id).id:
         return False
-    if any(task.is_wanted and task.lacks_node for task in view.tasks.by_service(object_id)):
+    if problem.kind == "node" and (node := view.nodes.get(problem.subject_id)) is not None:
+        return node.status.state is NodeState.DOWN
+    if problem.kind != "service" or problem.subject_id not in view.services:
+        return False
+    if any(task.is_wanted and task.lacks_node for task in view.tasks.by_service(problem.subject_id)):
         return False
     recent = recent_entries(timeline, begun.name, status.time, status.time - begun.at + _SLACK)
     return any(entry.kind in _FAILURES for entry in recent)
@@ -97,7 +105,7 @@ def _is_told_otherwise(begun: TimelineEntry, timeline: Timeline, status: SwarmSt
 def _continued(begun: TimelineEntry, timeline: Timeline, now: datetime) -> TimelineEntry:
     """Returns the entry of a problem that has begun as the continuation of its last entry, if that is recent."""
     for earlier in recent_entries(timeline, begun.name, now, _RETURN_GAP):
-        if (earlier.kind, earlier.key, earlier.stacks) == (begun.kind, begun.key, begun.stacks):
+        if is_repetition(begun, earlier):
             return replace(begun, id=earlier.id, at=earlier.at, until=now, count=earlier.count + 1)
     return begun
 

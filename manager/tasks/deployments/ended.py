@@ -4,19 +4,23 @@ rollback does not run them, as it runs no job. Pure.
 What counts is how a service has run in the deployment to which the rollback returns. Its present tasks do not
 tell: a broken server may exit with 0, and a broken migration fails.
 
-The rollback stops such a service, updates it, and gives each replica a completed task that has never run. So the
-service is up to date, and a deployment of the same spec does not run it either.
+The rollback stops and updates such a service, or creates it stopped. It then gives each replica a completed task
+that has never run. So the service is up to date, and a deployment of the same spec does not run it either.
 """
+
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.types import Service, ServiceSpec, Task, TaskState, TaskStatus
+from pyswarm.common.services.replicas import is_meant_to_end
+from pyswarm.common.types import Service, ServiceSpec, TaskState, TaskStatus
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.commit import create_task
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
 _SKIPPED = "a rollback has skipped this run"
 
@@ -34,35 +38,44 @@ def ended_in(view: View, deployment: Deployment) -> tuple[str, ...]:
     return tuple(names)
 
 
-def record_ended(tx: Transaction, project: str) -> None:
-    """Stores which services have run to their end in the deployment that the project's newest entry replaces."""
+def record_ended(tx: Transaction, project: str, removed: Sequence[str] = ()) -> None:
+    """Stores which services have run to their end in the deployment that the project's newest entry replaces.
+    ``removed`` are such services that the new entry's first change has removed already.
+    """
     for previous in history_of(tx.view, project)[-2:-1]:
-        tx.update(replace(previous, ended=ended_in(tx.view, previous)))
+        tx.update(replace(previous, ended=tuple(sorted({*ended_in(tx.view, previous), *removed}))))
 
 
-def stop(tx: Transaction, name: str) -> None:
-    """Stops a service, so that its update starts no task."""
+def stop(tx: Transaction, name: str) -> Service:
+    """Stops a service, so that it starts no task, and returns the service."""
     service = tx.view.services.find(name)
     tx.update(replace(service, stopped=service.stopped or ServiceStop(at=tx.now), update_status=None))
+    return tx.view.services.find(name)
 
 
-def last_tasks(view: View, name: str) -> list[Task]:
-    """Returns the last task that had a node of each of the service's replicas."""
-    service = view.services.find(name)
-    tasks = sorted(view.tasks.by_service(service.id), key=lambda task: task.created_at)
-    last = {task.slot_key: task for task in tasks if task.is_placed and task.desired_state is not TaskState.REMOVE}
-    return [task for task in last.values() if task.slot <= service.spec.replicas]
-
-
-def skip_run(tx: Transaction, last: Task) -> bool:
-    """Ends the tasks in the slot of ``last``, and adds a completed task with the service's present spec. Returns
-    True for ``update_each``.
+def places_of(view: View, name: str) -> list[tuple[int, str]]:
+    """Returns the slot number and a node's ID for each of the service's replicas. That is the node of the
+    replica's last task, or else a node that suits the service.
     """
-    service = tx.view.services.find(last.service_id)
-    for task in [task for task in tx.view.tasks.by_slot(service.id, last.slot_key) if task.is_wanted]:
+    service = view.services.find(name)
+    fitting = [node.id for node in filter(Fitness(service, {}).is_open, view.nodes.values())]
+    tasks = sorted(view.tasks.by_service(service.id), key=lambda task: task.created_at)
+    last = {t.slot_key: t.node_id for t in tasks if t.is_placed and t.desired_state is not TaskState.REMOVE}
+    if service.spec.mode.is_global:
+        return [(0, node_id) for node_id in sorted({*last.values(), *fitting})]
+    spare_id = min(fitting or (node.id for node in view.nodes.values()))
+    return [(slot, last.get(slot, spare_id)) for slot in range(1, service.spec.replicas + 1)]
+
+
+def skip_run(tx: Transaction, place: tuple[int, str], name: str) -> bool:
+    """Ends the tasks of one of a service's replicas, and adds a completed task with the service's present spec.
+    ``place`` is an item of ``places_of``. Returns True for ``update_each``.
+    """
+    service, (slot, node_id) = tx.view.services.find(name), place
+    for task in [task for task in tx.view.tasks.by_slot(service.id, slot or node_id) if task.is_wanted]:
         tx.update(replace(task.with_stop_reason(act.SERVICE_STOPPED), desired_state=TaskState.SHUTDOWN))
     # An ended task without a node would be deleted.
-    action = act.CreateTask(last.slot, TaskState.SHUTDOWN, act.UPDATE, last.node_id, detail=_SKIPPED)
+    action = act.CreateTask(slot, TaskState.SHUTDOWN, act.UPDATE, node_id, detail=_SKIPPED)
     task = create_task(tx, service, action)
     status = TaskStatus(timestamp=tx.now, state=TaskState.COMPLETE, message="skipped", ended_at=tx.now)
     tx.update(replace(task.with_stop_reason(act.not_restarted(_SKIPPED)), status=status))
@@ -76,10 +89,9 @@ def start(tx: Transaction, name: str) -> None:
 
 def _has_ended(view: View, service: Service, spec: ServiceSpec) -> bool:
     """Returns whether the last task of each replica that has run the image of ``spec`` has exited with 0, and is
-    not restarted. A service with a port or a domain is a server, however its tasks end.
+    meant to end.
     """
-    is_server = service.endpoint.ports or service.endpoint.domains
-    if is_server or spec.mode.is_job or spec.task_template.restart_policy.condition == "any":
+    if spec.mode.is_job or not is_meant_to_end(service, spec.task_template):
         return False
     last = {
         task.slot_key: task.status.state

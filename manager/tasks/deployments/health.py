@@ -11,20 +11,15 @@ healthy. Pure.
   (``common/services/readiness.py``). A job service must have completed instead, unless it has a schedule.
 """
 
-import math
 from datetime import datetime
 
 from pyswarm.common.services.meaning import means_same
-from pyswarm.common.services.readiness import (
-    Readiness,
-    ServiceSlots,
-    ServingTask,
-    readiness_of,
-    wanted_global_slots,
-)
+from pyswarm.common.services.readiness import are_filled
+from pyswarm.common.services.replicas import ServiceReplica, replicas_of
 from pyswarm.common.services.service_versions import versions_of
-from pyswarm.common.types import Dependency, Service, ServiceSpec, Task, TaskState
+from pyswarm.common.types import Dependency, Service, ServiceSpec, Task
 from pyswarm.common.types.deployment import Deployment, DeploymentState
+from pyswarm.common.types.status import ReplicaHealth
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.snapshot import as_recorded
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
@@ -54,6 +49,19 @@ def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float)
         for service, spec in zip(services, specs, strict=True)
     )
     return DeploymentState.HEALTHY if specs and is_up else deployment.state
+
+
+def current_replicas(view: View, service: Service, now: datetime) -> list[ServiceReplica]:
+    """Returns the service's replicas by their up-to-date tasks. While canaries await promotion, the stable version
+    is up to date in the other replicas.
+    """
+    versions = versions_of(service)
+
+    def is_current(task: Task) -> bool:
+        wanted = versions.for_slot(task.slot_key) if service.awaits_promotion else versions.newest
+        return is_clean(wanted, task, view.nodes.get(task.node_id))
+
+    return replicas_of(service, view.tasks.by_service(service.id), view.nodes.get, now, is_current)
 
 
 def has_completed(view: View, job: Service) -> bool:
@@ -89,42 +97,12 @@ def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool
 
     A job service is up once its run has completed, or at once if it runs on a schedule.
     """
-    if service.stopped is not None:
+    if service.stopped is not None or is_active(service):
         return False
     if service.spec.mode.is_job:
-        return not is_active(service) and has_completed(view, service)
-    return readiness_of(_slots_of(view, service, now), stable_s, strict=False) is Readiness.UP
-
-
-def _slots_of(view: View, service: Service, now: datetime) -> ServiceSlots:
-    """Returns how many slots a replicated or global service should have, and which of them have an up-to-date task
-    that may get traffic, or that has completed and is not restarted.
-
-    The result also says whether the service is being updated.
-    """
-    tasks = view.tasks.by_service(service.id)
-    serving, completed = [], set()
-    for task in tasks:
-        is_done = task.status.state is TaskState.COMPLETE and task.spec.restart_policy.condition != "any"
-        if not (is_done or task.is_serving) or not is_clean(
-            versions_of(service).newest, task, view.nodes.get(task.node_id)
-        ):
-            continue
-        if is_done:
-            completed.add(task.slot_key)
-        else:
-            serving.append(ServingTask(task.slot_key, _running_s(task, now)))
-    if service.spec.mode.is_global:
-        wanted = wanted_global_slots({task.slot_key for task in tasks if task.is_wanted}, completed)
-    else:
-        wanted = service.spec.replicas
-    stranded = {task.slot_key for task in tasks if task.is_stranded}
-    return ServiceSlots(wanted, serving, completed, is_updating=is_active(service), stranded=stranded)
-
-
-def _running_s(task: Task, now: datetime) -> float:
-    """Returns for how many seconds the task has run, and never less than 0. Returns infinity for a task without a
-    start time, so that it counts as having run long enough.
-    """
-    since = task.status.running_since
-    return math.inf if since is None else max(0.0, (now - since).total_seconds())
+        return has_completed(view, service)
+    replicas = current_replicas(view, service, now)
+    # A task's start lies ahead if an earlier leader's clock was ahead.
+    ran_s = (max((now - r.since).total_seconds(), 0) for r in replicas if r.state is ReplicaHealth.SERVING)
+    wanted = None if service.spec.mode.is_global else service.spec.replicas
+    return are_filled([replica.state for replica in replicas], wanted) and min(ran_s, default=stable_s) >= stable_s

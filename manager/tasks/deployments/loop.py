@@ -57,6 +57,8 @@ class DeploymentLoop(StoreLoop):
         if isinstance(event.new, Deployment) and is_settling(event.new):
             self._await_settling(self.store.view, event.new.spec.name)
         for stack in _changed_stacks(event):
+            if event.new is None:
+                self._await_settling(self.store.view, stack)
             self._stacks_due_s.setdefault(stack, self.clock.monotonic() + observed.SETTLE_S)
 
     def _await_settling(self, view: View, stack: str) -> None:

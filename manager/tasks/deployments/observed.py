@@ -10,7 +10,8 @@ Such an entry is an *observed* deployment. Pure.
    change, or a service changes for the second time after the stack has come up.
 5. A stack without a history is recorded as it runs, and so is a stack that differs from its newest entry. That is
    the case after a takeover or an upgrade.
-6. A stack's history ends with its last service. A project's history stays.
+6. A stack's history ends once it has settled without a service. Docker's client prunes a stack before it creates
+   the new services. A project's history stays.
 """
 
 from datetime import datetime, timedelta
@@ -25,7 +26,7 @@ from pyswarm.common.types.service import TakeoverStage
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments import records
 from pyswarm.manager.tasks.deployments.changes import changed_keys, changes_between
-from pyswarm.manager.tasks.deployments.ended import record_ended
+from pyswarm.manager.tasks.deployments.ended import ended_in, record_ended
 from pyswarm.manager.tasks.deployments.health import is_open, state_of, was_undone
 from pyswarm.manager.tasks.deployments.history import (
     attempts,
@@ -52,6 +53,8 @@ class BeforeChange(NamedTuple):
     service: DeploymentSnapshot
     #: Whether the stack was up. It is False if the history knows that already.
     was_up: bool
+    #: The service's name, if it has run to its end.
+    ended: tuple[str, ...]
 
 
 def before_change(view: View, stack: str, name: str, now: datetime) -> BeforeChange:
@@ -62,7 +65,8 @@ def before_change(view: View, stack: str, name: str, now: datetime) -> BeforeCha
         present = replace(present, spec=snapshot.spec, state=DeploymentState.STARTING)
     is_judged = is_open(present) and not awaits_client(present)
     was_up = is_judged and state_of(view, present, now, CLIENT_STABLE_S) is DeploymentState.HEALTHY
-    return BeforeChange(name, snapshot, take_snapshot(view, stack, {name}), was_up)
+    service = take_snapshot(view, stack, {name})
+    return BeforeChange(name, snapshot, service, was_up, ended_in(view, replace(present, spec=service.spec)))
 
 
 def open_entry(view: View, stack: str) -> Deployment | None:
@@ -74,11 +78,11 @@ def settle_s(view: View, stack: str) -> float:
     """Returns for how long the stack's open entry waits for a further update.
 
     Docker's client sends an image without a digest if the registry has not answered. It may then wait for the
-    registry again before each further service.
+    registry again before each further service. Of a stack without services, that is not known yet.
     """
     specs = [service.spec for service in services_of(view, stack).values()]
     is_unresolved = any("@" not in spec.image and not spec.pyswarm.image_key for spec in specs)
-    return SETTLE_WITHOUT_REGISTRY_S if is_unresolved else SETTLE_S
+    return SETTLE_WITHOUT_REGISTRY_S if is_unresolved or not specs else SETTLE_S
 
 
 def is_locked(view: View, stack: str, now: datetime) -> bool:
@@ -120,15 +124,18 @@ def is_unrecorded(view: View, now: DeploymentSnapshot) -> bool:
     return bool(changes_between(_last_recorded(view, now.spec.name), now))
 
 
-def begin(tx: Transaction, before: DeploymentSnapshot, user: str, *, was_up: bool = False) -> None:
+def begin(
+    tx: Transaction, before: DeploymentSnapshot, user: str, *, was_up: bool = False, ended: tuple[str, ...] = ()
+) -> None:
     """Opens an entry for a user's changes, unless an entry is open or announced by now. ``before`` is the stack's
     state before these changes, and ``was_up`` says that the previous deployment has become healthy with it.
+    ``ended`` is as in ``BeforeChange``.
     """
     stack = before.spec.name
     if open_entry(tx.view, stack) is not None or is_announced(tx.view, stack, tx.now):
         return
     records.begin(tx, before, Deployment(id="", user=user, is_observed=True), ())
-    record_ended(tx, stack)
+    record_ended(tx, stack, ended)
     for previous in history_of(tx.view, stack)[-2:-1]:
         if was_up and is_open(previous):
             tx.update(replace(previous, state=DeploymentState.HEALTHY))

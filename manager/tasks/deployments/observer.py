@@ -15,7 +15,7 @@ from pyswarm.manager.consensus.state.requester import acting_for
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
 from pyswarm.manager.tasks.deployments import observed, records
 from pyswarm.manager.tasks.deployments.changes import changes_between
-from pyswarm.manager.tasks.deployments.history import history_of
+from pyswarm.manager.tasks.deployments.history import history_of, is_of_project
 from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, services_of, take_snapshot
 
 log = get_logger("deployments")
@@ -112,7 +112,7 @@ class DeploymentObserver:
 
     async def _note(self, before: observed.BeforeChange, user: str, *, is_routine: bool) -> None:
         store, stack = self._store, before.stack.spec.name
-        if not services_of(store.view, stack):
+        if not services_of(store.view, stack) and is_of_project(history_of(store.view, stack)):
             await store.update(partial(observed.end, stack=stack), reason="deployment")
             return
         if not changes_between(before.service, take_snapshot(store.view, stack, {before.name})):
@@ -124,7 +124,7 @@ class DeploymentObserver:
             await store.update(partial(observed.renew, stack=stack, user=user), reason="deployment")
             return
         await settle(store, before.stack)
-        opened = partial(observed.begin, before=before.stack, user=user, was_up=before.was_up)
+        opened = partial(observed.begin, before=before.stack, user=user, was_up=before.was_up, ended=before.ended)
         await update_with_files(store, before.stack, opened)
 
 

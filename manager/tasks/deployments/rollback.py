@@ -8,7 +8,7 @@ rollback). Pure.
 - The project's own secrets and configs get their recorded content, with two exceptions if they still exist. The
   certificates and passwords of domains always keep their present content. The secrets that the user has declared
   keep it unless the volumes' data goes back too.
-- No job runs, and neither does an existing service that has run to its end in that deployment (``ended.py``).
+- No job runs, and neither does a service that has run to its end in that deployment (``ended.py``).
 - Services that were added since are removed last, or first if another service needs their ports, domains or
   volumes.
 - A rollback is refused if it needs the name of a service, secret or config that exists outside the project. A
@@ -85,7 +85,7 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
     created = [spec.name for spec in wanted if spec.name not in present]
     _require_free(view, created, () if with_data else later)
     files, steps, rotated = _steps(view, target, wanted, present, with_data=with_data)
-    ended = {*(target.ended if later else ended_in(view, target))} - {s.wanted.name for s in steps if s.is_created}
+    ended = target.ended if later else ended_in(view, target)
     taken = {claim for step in steps for claim in _claims(step.wanted) - _claims(step.present)}
     notes = list(_notes(target, wanted, rotated))
     if not with_data:

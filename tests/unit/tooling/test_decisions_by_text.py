@@ -21,7 +21,8 @@ _MESSAGE = re.compile(
 #: The values of a task's ``reason`` that are keywords of the API, which ``test_older_texts.py`` pins. A plan has
 #: ``NODE_FITS`` together with its cause.
 _KEYWORDS = frozenset(
-    {"SCALE", "RESTART", "UPDATE", "MADE_BY_UPDATE", "MADE_BY_REBALANCE", "_NOT_AN_UPDATE", "NODE_FITS"}
+    {"SCALE", "RESTART", "UPDATE", "_NOT_AN_UPDATE", "NODE_FITS"}
+    | {"MADE_BY_UPDATE", "MADE_BY_REBALANCE", "MADE_BY_RESTART"}
 )
 _TESTS = frozenset({"startswith", "endswith", "partition", "rpartition", "removeprefix", "removesuffix", "find"})
 _SEARCHES = frozenset({"search", "match", "fullmatch", "findall"})

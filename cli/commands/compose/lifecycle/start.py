@@ -29,11 +29,11 @@ from pyswarm.cli.tasks.states import (
     has_ended,
     has_process,
     is_live,
-    is_running,
     is_stopped,
     reason_to_stay_ended,
     slot_of,
 )
+from pyswarm.common.types.status import ReplicaHealth
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
@@ -216,6 +216,5 @@ def _is_ready(service: Service, snapshot: ProjectSnapshot) -> bool:
     """
     if is_job(mode_of(service["Spec"])):
         return is_scheduled(service) or is_complete_job(service, snapshot)
-    tasks = snapshot.current_tasks(service)
-    ready = {slot_of(task) for task in tasks if is_live(task) and is_running(task)}
-    return len(ready) >= wanted_count(service, snapshot)
+    states = [replica.state for replica in snapshot.replicas(service)]
+    return states.count(ReplicaHealth.SERVING) >= wanted_count(service, snapshot)

@@ -9,7 +9,7 @@ import { Table } from "./table.js";
 
 /** How often the history is polled, as a deployment's state changes without an event. */
 const INTERVAL_MS = 5000;
-const TONES = { healthy: "ok", applying: "busy", starting: "busy", failed: "error", incomplete: "error", interrupted: "warning" };
+const TONES = { healthy: "ok", applying: "busy", starting: "busy", "awaiting promotion": "busy", failed: "error", incomplete: "error", interrupted: "warning" };
 
 /** Lists a deployment's changes, and says if it was made by a client that makes no backup first. */
 function changesOf({ Note, IsObserved }) {
@@ -27,7 +27,7 @@ const COLUMNS = [
       <${Badge} tone=${TONES[State]}>${State}<//>
       ${MissingImages.length > 0 && html`<br /><span class="muted">Image gone: ${MissingImages.join(", ")}</span>`}`,
   },
-  { title: "Backup", wide: true, cell: (each) => html`<${Ago} time=${each.BackedUpAt} />` },
+  { title: "Backup", wide: true, cell: (each) => html`<${Ago} time=${each.madeBackupAt} />` },
   { title: "Changes", cell: (each) => html`<span class="long">${changesOf(each)}</span>` },
 ];
 
@@ -36,10 +36,12 @@ export function History({ project, isStack }) {
   const { data } = useApi(`/pyswarm/projects/${encodeURIComponent(project)}/deployments`, { everyMs: INTERVAL_MS });
   if (!data?.length) return null;
   const target = data.find((each) => each.IsRollbackTarget);
+  // The API lists a backup with the deployment whose data it has, which is the one before.
+  const rows = data.map((each) => ({ ...each, madeBackupAt: data.find(({ Number }) => Number === each.Number - 1)?.BackedUpAt }));
   const words = isStack ? ["stack", "rollback", project] : ["compose", "-p", project, "rollback"];
   const back = target && html`<${Command} text=${command("pyswarm", ...words, target.Number)} />`;
   return html`
     <${Card} title="History" actions=${back} flush>
-      <${Table} label="History" rows=${data.toReversed()} rowKey=${(each) => each.Number} columns=${COLUMNS} />
+      <${Table} label="History" rows=${rows.toReversed()} rowKey=${(each) => each.Number} columns=${COLUMNS} />
     <//>`;
 }

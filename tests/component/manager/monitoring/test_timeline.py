@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -11,9 +12,11 @@ from msgspec.structs import replace
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.causes import TaskCause
-from pyswarm.common.docker.labels import ONE_OFF_LABEL, STACK_LABEL
-from pyswarm.common.types import ContainerStatus, Task, TaskState, User
+from pyswarm.common.docker.labels import ONE_OFF_LABEL, REBOOT_LABEL, STACK_LABEL
+from pyswarm.common.types import ContainerStatus, Task, TaskState, User, timestamp
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.types.timeline import TimelineEntry
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.monitoring.status.collector import ROUND_S
 
@@ -107,7 +110,17 @@ def test_a_crash_loop_is_one_entry_that_outlasts_its_leader_and_names_the_first_
     assert len(world.store.timeline.encoded()) == 3
     ok(world, "swarm", "update", "--saved-logs=0")
     assert [line["Command"] for line in lines(world, "web")] == ["", "", ""]
-    assert texts(world)[-1] == "Changed: savedlogs"
+    assert texts(world)[-1] == "Changed: saved-logs"
+
+
+def test_settings_have_the_names_of_their_options(world: World) -> None:
+    ok(world, "swarm", "update", "--drill-every=24h", "--acme-email=a@example.org", "--dispatcher-heartbeat=2s")
+    create(world, "web")
+    update(world, "web", "--stop-grace-period=3s", "--read-only")
+    assert texts(world, kind="change")[::2] == [
+        "Changed: dispatcher-heartbeat; acme-email; drill-every",
+        "Changed: read-only; stop-grace-period",
+    ]
 
 
 def test_a_new_version_or_a_pause_begins_a_new_line_and_a_planned_exit_has_none(world: World) -> None:
@@ -182,6 +195,44 @@ def test_a_deployment_is_one_line_and_a_service_has_its_own_part(world: World) -
     assert "no such service, stack or node: shop" in world.pyswarm("timeline", "shop").output
 
 
+def test_a_rollback_is_called_a_rollback(world: World) -> None:
+    for image in ("web:1", "web:2"):
+        file = world.write_stack({"a": {"image": image}, "b": {"image": image}}, {})
+        ok(world, "stack", "deploy", "--resolve-image=never", "-c", file, "app")
+        world.wait(60)
+    ok(world, "stack", "rollback", "app")
+    assert texts(world, "app")[-1].startswith("Deployment 3, a rollback to 1: a (image web:2 -> web:1), b (")
+    assert texts(world, "app_a")[-1] == "Changed: image web:2 -> web:1 (deployment 3, a rollback to 1)"
+
+
+def record(world: World, *entries: TimelineEntry) -> None:
+    for entry in entries:
+        world.run(world.store.update(partial(Transaction.add_to_timeline, entry=entry)))
+
+
+def test_the_updates_that_release_0_10_has_recorded_read_as_before(world: World) -> None:
+    now = timestamp(world.loop.now())
+    old = TimelineEntry("", "change", "service", text="Changed: env +A", at=now, key="update", stacks=("app",))
+    record(world, *(replace(old, id=name, name=f"app_{name}") for name in "ab"))
+    assert texts(world) == ["Deployment: a (env +A), b (env +A)"]
+
+
+@pytest.mark.parametrize("error_s", [3000, -3000])
+def test_the_order_outlasts_a_wrong_clock(world: World, error_s: int) -> None:
+    create(world, "db")
+    with mock.patch.object(world.loop, "offset_s", error_s):
+        create(world, "web")
+        end(world, "web", 2)
+        end(world, "web", 2)
+    end(world, "web", 2)
+    ok(world, "service", "rm", "web")
+    told = [line for line in lines(world) if line["Type"] == "service"]
+    assert [(line["Name"], line["Kind"]) for line in told[:2]] == [("db", "change"), ("web", "change")]
+    assert (sum(line["Count"] for line in told[2:-1]), told[-1]["Text"]) == (3, "Removed")
+    assert all(line["Time"] <= line["Until"] for line in told if line["Until"])
+    assert max(line["Time"] for line in told) == told[-1]["Time"]
+
+
 def test_scheduled_runs_add_nothing(world: World) -> None:
     create(world, "cron", "--label=swarm.cronjob.enable=true", "--replicas=0")
     before = world.store.timeline.encoded()
@@ -203,6 +254,39 @@ def test_a_lost_host_is_one_line_also_for_its_services(world: World) -> None:
         watch_status(world, 60)
     assert texts(world, "h1") == texts(world, "shop_web")[1:] == ["Lost, and returned (2 times)"]
     assert len(texts(world, "blog")) == 1
+
+
+def test_a_reboot_does_not_rewrite_a_loss(world: World) -> None:
+    for labels in ({}, {REBOOT_LABEL: "active"}):
+        node = world.store.view.nodes.named("h1")[0]
+        spec = replace(node.spec, labels=labels)
+        world.run(world.store.update(partial(Transaction.update, obj=replace(node, spec=spec))))
+        for is_up in (False, True):
+            world.host("h1").is_up = is_up
+            world.wait(60)
+    assert texts(world, "h1") == ["Lost, and returned", "Went down for a reboot, and returned"]
+
+
+def test_a_warning_keeps_its_line_when_it_becomes_another_error(world: World) -> None:
+    calm = world.run(world.status.without_logs())
+    nearly = Problem(
+        kind="swarm",
+        id="swarm/disk",
+        severity=Severity.WARNING,
+        name="",
+        title="Nearly full",
+        cause="",
+        remedy="",
+    )
+    for problem in (nearly, replace(nearly, severity=Severity.ERROR, title="Full")):
+        for _ in range(3):
+            status = replace(calm, time=timestamp(world.loop.now()), problems=(problem,))
+            world.run(world.timeline.record_problems(status))
+            world.wait(40)
+    assert [(line["Text"], line["Until"] == "ongoing") for line in lines(world)] == [
+        ("Nearly full", False),
+        ("Full", True),
+    ]
 
 
 def test_interruptions_on_one_host_share_a_line(world: World) -> None:
@@ -228,13 +312,17 @@ def test_a_failover_is_one_line_with_its_user(world: World) -> None:
     assert told == [(name, "Lost", ""), (name, "Failover completed", "ann")]
 
 
-def test_failed_backups_share_a_line(world: World) -> None:
+def test_failed_backups_with_the_same_error_share_a_line(world: World) -> None:
     spec = OperationSpec(kind="backup", name="h1/shop_data", labels={STACK_LABEL: "shop"})
-    for number in range(3):
-        op = Operation(id=f"op{number}", spec=spec, state=OperationState.FAILED, error="the disk is full")
+    for number, error in enumerate((*["the disk is full"] * 3, "the store does not answer")):
+        op = Operation(id=f"op{number}", spec=spec, state=OperationState.FAILED, error=error)
         world.run(world.store.update(lambda tx, op=op: tx.create(op)))  # type: ignore[misc]
         world.wait(3600)
-    assert texts(world, "shop") == texts(world, "h1") == ["Backup failed: the disk is full (3 times)"]
+    assert (
+        texts(world, "shop")
+        == texts(world, "h1")
+        == ["Backup failed: the disk is full (3 times)", "Backup failed: the store does not answer"]
+    )
 
 
 def test_a_problem_is_written_when_it_begins_and_ends_and_an_idle_swarm_writes_nothing(world: World) -> None:

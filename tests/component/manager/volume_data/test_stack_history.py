@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 from support.simulated.world import World
 
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import EXPOSE_LABEL, STACK_LABEL
 from pyswarm.common.types import TaskState, User
 from pyswarm.common.types.deployment import ProjectLock
 from pyswarm.common.types.service import TakeoverStage
@@ -80,6 +80,7 @@ def test_a_rollback_with_data_restores_the_backup_that_stack_deploy_has_made(wor
     )
     volume["app_data"].data = (2,)
     assert history(world) == {1: "+db", 2: "db (image), +web"}
+    assert [bool(backup) for backup in history(world, "Backup").values()] == [False, True]
     assert "Stack app is back at deployment 1" in ok(world, "stack", "rollback", "--data", "--force", "app")
     assert (images(world), volume["app_data"].data) == ({"db": "db:1"}, (1,))
 
@@ -159,6 +160,43 @@ def test_a_rollback_ends_the_migration_of_another_client(world: World, mode: str
     assert all(task.status.state.ended for task in tasks)
     assert "a rollback has skipped this run" in ok(world, "service", "ps", "--format=json", "app_migrate")
     assert "Finished: app_migrate" in world.pyswarm("status").output
+
+
+@pytest.mark.parametrize("mode", ["--replicas=2", "--mode=global"])
+def test_a_rollback_creates_a_service_that_had_ended_without_running_it(world: World, mode: str) -> None:
+    create(world, "db")
+    create(world, "seed", "--restart-condition=none", mode)
+    world.wait(QUIET_S)
+    end_tasks(world, "seed", TaskState.COMPLETE)
+    ok(world, "service", "rm", "app_seed")
+    world.wait(QUIET_S)
+    assert "+ service app_seed: it is meant to end" in ok(world, "stack", "rollback", "app", "1")
+    world.wait(QUIET_S)
+    tasks = world.store.view.tasks.by_service(world.store.view.services.find("app_seed").id)
+    assert {task.status.message for task in tasks} == {"skipped"}
+    assert (history(world, "Status")[3], "Finished: app_seed" in ok(world, "status")) == ("healthy", True)
+
+
+def test_a_server_that_has_exited_is_not_healthy_and_runs_again_after_a_rollback(world: World) -> None:
+    create(world, "api", "--restart-condition=on-failure", f"--label={EXPOSE_LABEL}=80/tcp")
+    world.wait(2)
+    end_tasks(world, "api", TaskState.COMPLETE)
+    assert (history(world, "Status"), world.pyswarm("status").is_ok) == ({1: "starting"}, False)
+    update(world, "api", "--image=web:2")
+    world.wait(QUIET_S)
+    ok(world, "stack", "rollback", "app", "1")
+    assert live_images(world) == {"web:1"}
+
+
+def test_the_history_shows_that_canaries_wait(world: World) -> None:
+    create(world, "web", "--replicas=2", "--update-canary=1")
+    world.wait(QUIET_S)
+    update(world, "web", "--image=web:2")
+    world.wait(QUIET_S)
+    assert history(world, "Status")[2] == "awaiting promotion"
+    ok(world, "service", "promote", "app_web")
+    world.wait(QUIET_S)
+    assert history(world, "Status")[2] == "healthy"
 
 
 @pytest.mark.parametrize("condition", ["none", "on-failure"])
@@ -296,7 +334,7 @@ def test_other_clients_do_not_push_out_the_newest_backup(world: World) -> None:
         update(world, "db", f"--env-add=A={number}")
         world.wait(QUIET_S)
     backups = history(world, "Backup")
-    assert (list(backups), bool(backups[1])) == ([1, 5, 6, 7, 8, 9], True)
+    assert (list(backups), backups[1].endswith(" (made by 2)")) == ([1, 5, 6, 7, 8, 9], True)
     ok(world, "stack", "rollback", "--data", "--force", "app", "1")
     assert images(world) == {"db": "db:1"}
 
@@ -311,7 +349,23 @@ def test_the_history_of_a_stack_ends_with_its_last_service(world: World, tmp_pat
     world.wait(QUIET_S)
     assert (history(world), len(world.store.view.deployment_files)) == ({1: "+cache, +web", 2: "-web"}, 1)
     ok(world, "service", "rm", "app_cache")
+    world.wait(QUIET_S)
     assert (history(world), len(world.store.view.deployment_files)) == ({}, 0)
+    deploy(world, web="web:1")
+    ok(world, "stack", "rm", "app")
+    deploy(world, front="web:1")
+    assert history(world) == {1: "+front"}
+
+
+def test_pruning_before_the_new_services_are_created_keeps_the_history(world: World) -> None:
+    deploy(world, a="web:1", b="web:1")
+    ok(world, "service", "rm", "app_a", "app_b")
+    world.wait(30)
+    create(world, "front")
+    world.wait(QUIET_S)
+    assert history(world) == {1: "+a, +b", 2: "+front, -a, -b"}
+    ok(world, "stack", "rollback", "app")
+    assert set(images(world)) == {"a", "b"}
 
 
 def test_a_deployment_that_replaces_the_only_service_keeps_the_history(world: World) -> None:

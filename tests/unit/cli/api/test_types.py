@@ -22,6 +22,7 @@ from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import version_id
 from pyswarm.common.types.copies import TrashEntry
 from pyswarm.common.types.refusals import Refusal
+from pyswarm.common.types.status import ServiceReplicas
 from pyswarm.common.types.volume import VolumeInfo
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 from pyswarm.gateway.docker_json import service_views, views
@@ -76,7 +77,7 @@ def services() -> Iterator[views.Json]:
     for field in msgspec.structs.fields(stored.ServiceMode):
         mode = stored.ServiceMode(**{field.name: getattr(service.spec.mode, field.name)})
         spec = replace(service.spec, mode=mode, task_template=template)
-        yield service_views.service(replace(service, spec=spec), status, defaults=True)
+        yield service_views.service(replace(service, spec=spec), status, True, filled(ServiceReplicas))
         # A stopped job has no next run.
         yield service_views.service(replace(service, spec=spec, stopped=None), status, defaults=True)
 

@@ -49,6 +49,14 @@ def test_a_rollback_shows_the_failed_task_beside_the_one_that_kept_running() -> 
     assert pairs(task("old", 0, "shutdown", "shutdown"), kept) == [(None, "new")]
 
 
+def test_a_version_is_not_blamed_for_the_crash_of_another() -> None:
+    bad = task("bad", 1, "failed", "shutdown", "exit 7", Pyswarm={"Name": "web.1", "SpecVersion": 2})
+    good = task("good", 3, "shutdown", "shutdown", Pyswarm={"Name": "web.1", "SpecVersion": 4})
+    assert slots(bad, good, task("new", 11, "running", "running"))[0]["Old"]["Error"] == ""
+    kept = task("new", 0, "running", "running")
+    assert pairs(kept, bad, good | {"Slot": 2}, task("new2", 11, "running", "running", Slot=2))[0] == (None, "new")
+
+
 def test_removed_slots_and_drained_nodes_are_left_out() -> None:
     assert pairs(
         task("old1", 1, "running", "remove"),

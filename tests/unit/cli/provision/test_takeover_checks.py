@@ -134,7 +134,7 @@ def test_the_wait_ends_only_for_a_cause_that_cannot_pass(tasks: list[Any], gives
     services = make_inventory(survey_docker_swarm(Site().machines), encrypted=True).services
     readiness, present = Readiness(services), [service("db")]
     for shown, now_s in (([], 0.0), (tasks, 1.0), (tasks, 1.0 + UNPLACED_S)):
-        lacks = readiness.lacks(present, shown, now_s, are_nodes_ready=True)
+        lacks = readiness.lacks(present, shown, [], now_s)
     assert [lack.reason for lack in lacks] == [tasks[-1]["Status"]["Err"]]
     assert is_hopeless(lacks) == gives_up
 

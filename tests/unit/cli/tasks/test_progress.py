@@ -57,14 +57,13 @@ def shown(
     return done, capsys.readouterr().out.splitlines()
 
 
-def test_progress_counts_the_least_advanced_wanted_task_of_a_slot(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_counts_the_wanted_task_of_a_slot(capsys: pytest.CaptureFixture[str]) -> None:
     old, new = task(1, "running", "shutdown"), task(1, "starting")
     for pair in ([old, new], [new, old]):
         assert shown(capsys, replicated(1), pair) == (
             False,
             ["overall progress: 0 out of 1 tasks", "1/1: starting"],
         )
-    assert shown(capsys, replicated(1), [task(1, "running"), task(1, "preparing")])[0] is False
 
 
 def test_tasks_of_lost_nodes_do_not_count(capsys: pytest.CaptureFixture[str]) -> None:
@@ -180,7 +179,7 @@ class Daemon:
         self._services: Iterator[Any] = iter(services)
         self._last: Any = None
 
-    def one(self, _kind: str, _ref: str) -> Any:
+    def one(self, _kind: str, _ref: str, **_query: str) -> Any:
         self._last = next(self._services, self._last)
         return self._last
 
@@ -351,7 +350,7 @@ class Absent(Daemon):
         super().__init__([task(1, "running")], replicated(1))
         self._errors = errors
 
-    def one(self, kind: str, ref: str) -> Any:
+    def one(self, kind: str, ref: str, **_query: str) -> Any:
         if self._last is not None and self._errors:
             raise self._errors.pop(0)
         return super().one(kind, ref)
@@ -380,7 +379,7 @@ def test_scaling_reports_each_service_that_fails(
         def __init__(self, _host: str) -> None:
             pass
 
-        def one(self, _kind: str, ref: str) -> Any:
+        def one(self, _kind: str, ref: str, **_query: str) -> Any:
             if ref == "missing":
                 raise DaemonError(404, "service missing not found")
             return {"ID": ref, "Version": {"Index": 1}, **updating("paused", "no task came up")}
@@ -465,6 +464,8 @@ def test_a_task_that_succeeded_and_need_not_run_again_counts_as_done(capsys: pyt
     of = replicated(1)
     assert shown(capsys, of, [once])[0] is False
     assert "the restart condition is none" in view_of(of).failure(ServiceSnapshot(of, [once], READY))
-    of["Spec"]["TaskTemplate"] = {"RestartPolicy": {"Condition": "none"}}
+    once["Spec"] = {"RestartPolicy": {"Condition": "none"}}
     assert shown(capsys, of, [once]) == (True, ["overall progress: 1 out of 1 tasks"])
     assert view_of(of).failure(ServiceSnapshot(of, [once], READY)) == ""
+    of["Spec"]["EndpointSpec"] = {"Ports": [{"TargetPort": 80}]}
+    assert view_of(of).failure(ServiceSnapshot(of, [once], READY)).startswith("service failed: web.1: it ended")

@@ -31,14 +31,19 @@ from pyswarm.common.types.notify import (
     PendingAlert,
     Queued,
 )
-from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.common.types.status import Problem, ProblemKey, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.monitoring.notify import alerts
 
+
+def with_id(problem: Problem, problem_id: str, **fields: object) -> Problem:
+    return replace(problem, id=problem_id, **ProblemKey.decode(problem_id)._asdict(), **fields)
+
+
 FAILING = Problem(
-    id="service/s",
+    subject_id="s",
     severity=Severity.ERROR,
     kind="service",
     name="web",
@@ -48,8 +53,8 @@ FAILING = Problem(
     log=("quoted",),
     remedy="",
 )
-DOWN = replace(FAILING, id="node/n", kind="node", name="h1", title="h1 is down", cause="quoted")
-DISK = replace(DOWN, id="node/n/disk", severity=Severity.WARNING, title="disk")
+DOWN = with_id(FAILING, "node/n", name="h1", title="h1 is down", cause="quoted")
+DISK = with_id(DOWN, "node/n/disk", severity=Severity.WARNING, title="disk")
 
 
 class Leader:
@@ -90,11 +95,11 @@ def test_a_problem_that_a_lost_host_hides_is_not_resolved(problem: Problem) -> N
 
 @pytest.mark.parametrize("name", ["h1/data-unsent", "h1:/srv/data"])
 def test_the_end_of_unsent_data_is_reported_as_its_loss(name: str) -> None:
-    unsent = replace(DISK, id="volume/v/unsent", kind="volume", name=name, title="unsent")
+    unsent = with_id(DISK, "volume/v/unsent", name=name, title="unsent")
     leader = Leader()
     leader.sees(300, unsent)
     assert leader.sees(300, state="down") == []
-    assert leader.sees(300, replace(unsent, id="volume/w/unsent", title="all unsent")) == ["problem: all unsent"]
+    assert leader.sees(300, with_id(unsent, "volume/w/unsent", title="all unsent")) == ["problem: all unsent"]
     leader.view.tables["volume"].put(Volume(id="w", set_aside=SetAside(is_returned=True)))
     leader.sees(300)
     texts = {each.title: each.text for each in leader.stored.queued_for("ops")}
@@ -126,7 +131,7 @@ def test_a_service_whose_new_task_is_still_starting_is_not_resolved() -> None:
 def test_a_domain_whose_service_has_begun_to_fail_is_not_resolved() -> None:
     leader = Leader()
     leader.view.tables["service"].put(Service(id="s", spec=ServiceSpec(name="web")))
-    leader.sees(300, replace(FAILING, id="domain/s/requests", kind="domain", name="shop.test", title="errors"))
+    leader.sees(300, with_id(FAILING, "domain/s/requests", name="shop.test", title="errors"))
 
     assert leader.sees(300, FAILING) == ["problem: web fails"]
     assert leader.sees(300) == ["resolved: errors", "resolved: web fails"]
@@ -134,7 +139,7 @@ def test_a_domain_whose_service_has_begun_to_fail_is_not_resolved() -> None:
 
 def test_more_alerts_than_are_remembered_repeat_no_announcement() -> None:
     leader = Leader()
-    many = [replace(FAILING, id=f"service/{number}", title=str(number)) for number in range(alerts.MAX_ALERTS)]
+    many = [with_id(FAILING, f"service/{number}", title=str(number)) for number in range(alerts.MAX_ALERTS)]
     assert len(leader.sees(65, *many)) == len(many)
 
     assert leader.sees(200, DOWN, *many[:-1], omitted=1) == ["problem: h1 is down"]
@@ -142,7 +147,7 @@ def test_more_alerts_than_are_remembered_repeat_no_announcement() -> None:
 
 def test_the_minute_of_a_lost_manager_begins_when_it_is_unreachable() -> None:
     leader = Leader()
-    assert leader.sees(30, replace(DISK, id="node/n/role")) == []
+    assert leader.sees(30, with_id(DISK, "node/n/role")) == []
     assert leader.sees(35, DOWN, state="down") == ["problem: h1 is down"]
 
 
@@ -180,7 +185,7 @@ def test_a_problem_that_only_its_node_knows_keeps_its_age_until_the_new_leader_h
 def test_the_managers_that_each_election_finds_unreachable_for_a_moment_are_not_announced() -> None:
     leader = Leader()
     for _ in range(30):
-        assert leader.sees(5, replace(DISK, id="node/n/role")) == []
+        assert leader.sees(5, with_id(DISK, "node/n/role")) == []
         leader.is_replaced()
         assert leader.sees(5) == []
         leader.is_replaced()
@@ -251,13 +256,12 @@ def test_a_silence_from_a_clock_that_was_ahead_does_not_last() -> None:
     [
         (DISK, "swarm/check/nodes"),
         (FAILING, "service/s/unexamined"),
-        (replace(DOWN, id="swarm/inactive", kind="swarm"), "service/s/unexamined"),
+        (with_id(DOWN, "swarm/inactive"), "service/s/unexamined"),
     ],
 )
 def test_a_problem_whose_check_fails_is_not_resolved(problem: Problem, failed_id: str) -> None:
-    kind = "service" if failed_id.startswith("service/") else "swarm"
-    failed = replace(FAILING, id=failed_id, kind=kind, title="unknown")
-    other = replace(DISK, id="domain/example.org", kind="domain", title="other")
+    failed = with_id(FAILING, failed_id, title="unknown")
+    other = with_id(DISK, "domain/example.org", title="other")
     leader = Leader()
     leader.sees(300, problem, other)
     assert sorted(leader.sees(300, failed)) == ["problem: unknown", "resolved: other"]

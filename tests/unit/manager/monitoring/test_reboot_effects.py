@@ -24,7 +24,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.notify import Alert, Notifications, NotifyTarget, RebootSilence
 from pyswarm.common.types.service import ReplicatedMode, ServiceMode
-from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.common.types.status import Problem, ProblemKey, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.monitoring.notify import alerts
@@ -74,8 +74,14 @@ def view() -> LiveView:
 
 
 def problem(problem_id: str, name: str) -> Problem:
-    kind = problem_id.partition("/")[0]
-    return Problem(id=problem_id, severity=Severity.ERROR, kind=kind, name=name, title="", cause="", remedy="")
+    return Problem(
+        **ProblemKey.decode(problem_id)._asdict(),
+        severity=Severity.ERROR,
+        name=name,
+        title="",
+        cause="",
+        remedy="",
+    )
 
 
 def observed(timers: alerts.Timers, found: Problem, view: LiveView, now_s: int) -> alerts.Timers:

@@ -30,6 +30,7 @@ def task(
     return {
         "ID": f"{service}{number}",
         "ServiceID": service,
+        "Slot": 1,
         "NodeID": node,
         "DesiredState": "shutdown" if state == "failed" else desired,
         "Spec": {"ContainerSpec": {}, "RestartPolicy": {"Condition": "any"}},
@@ -85,6 +86,14 @@ def test_an_update_shows_an_outage_only_if_no_old_task_serves(old_state: str, co
     during.up_to_date.remove(old["ID"])
     health.observe(during, at(1))
     assert health.statuses["web"].text == f"{count}, starting"
+
+
+def test_a_release_is_not_blamed_for_the_end_of_the_task_that_it_replaces() -> None:
+    health = ProjectHealth(["web"], snapshot(task("web", "running")), START)
+    during = snapshot(task("web", "failed", Err="dockerexec: unhealthy container"), task("web", "starting", 1))
+    during.up_to_date.remove("web0")
+    health.observe(during, at(1))
+    assert health.statuses["web"].phase is Phase.STARTING
 
 
 def test_a_task_must_run_for_longer_after_a_crash() -> None:

@@ -5,7 +5,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from support.causes import stopped_for
-from support.status_world import ago, crashing, node, running, service, starting, status_of, task, titles
+from support.status_world import (
+    NOW,
+    ago,
+    crashing,
+    failed,
+    node,
+    running,
+    service,
+    starting,
+    status_of,
+    task,
+    titles,
+    unplaced,
+    view_of,
+)
 
 from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.types import (
@@ -32,6 +46,7 @@ from pyswarm.common.types.service import (
 )
 from pyswarm.common.types.status import NodeCount, TaskCount
 from pyswarm.manager.monitoring.status.own_failures import NodeFailure
+from pyswarm.manager.monitoring.status.services import examine
 from pyswarm.manager.tasks.orchestrator import actions
 
 WEB = service("web", updated_at=ago(3600))
@@ -66,6 +81,31 @@ def test_a_service_without_a_ready_task_is_an_error_after_30_s_in_any_state(stat
     assert (early.problems, early.conditions) == ((), {"starting": ("web",)})
     assert (late.healthy, late.summary.services.healthy, late.conditions) == (False, 0, {})
     assert late.problems[0].since == ago(31)
+
+
+def test_an_outage_begins_with_the_loss_of_the_host_and_not_with_the_start_of_its_task() -> None:
+    (problem,) = status_of(node("h1", is_down=True), WEB, running(WEB)).problems
+    health = examine(view_of(node("h1", is_down=True), WEB, running(WEB)), WEB, NOW)
+    assert [trouble.since for trouble in health.troubles] == [problem.since] == [ago(60)]
+
+
+def test_an_update_does_not_date_a_lack_of_nodes_anew() -> None:
+    (problem,) = status_of(WEB, replace(unplaced(WEB, age_s=10), needed_since=ago(500))).problems
+    assert problem.since == ago(500)
+
+
+def test_a_version_that_was_rolled_back_is_not_blamed_for_the_crash_of_an_earlier_version() -> None:
+    bad, slow = (replace(WEB.spec.task_template, force_update=number) for number in (1, 2))
+    web = replace(WEB, update_status=UpdateStatus(state="rollback_completed", started_at=ago(100)))
+    given_up = replace(stuck(200, TaskState.SHUTDOWN, desired_state=TaskState.SHUTDOWN), spec=slow)
+    status = status_of(web, running(WEB), replace(failed(WEB, age_s=900), spec=bad), given_up)
+    assert [*titles(status)] == ["Service web was rolled back"]
+
+
+def test_a_paused_update_is_a_problem_since_its_failure() -> None:
+    web = replace(WEB, update_status=UpdateStatus(state="paused", started_at=ago(900)))
+    (problem,) = status_of(web, failed(WEB, age_s=101), running(WEB, age_s=90)).problems
+    assert problem.since == ago(100)
 
 
 def test_tasks_that_replace_each_other_do_not_restart_the_time() -> None:
