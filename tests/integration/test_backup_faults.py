@@ -1,5 +1,6 @@
 """A node's backup job with real btrfs and restic, when the volume or the store is not as it should be."""
 
+import asyncio
 import os
 import subprocess
 from collections.abc import AsyncIterator
@@ -8,6 +9,7 @@ from typing import Any, cast
 
 import msgspec
 import pytest
+from support.deadline import crowd
 from support.env import require_binary
 from support.fake_engine import FakeEngine
 from support.pki import Pki
@@ -138,3 +140,18 @@ async def test_the_next_daemon_removes_what_a_killed_backup_has_left(host: Host)
     await host.sources.remove_leftovers()
     assert host.volumes.snapshots.names("data") == []
     assert not any(copy.exists() for copy in copies)
+
+
+async def test_a_backup_waits_for_the_cleanup_of_the_backup_that_has_given_way(host: Host) -> None:
+    table = host.volumes.store.paths("data").live / "table"
+    body = msgspec.msgpack.encode(order := BackupSetOrder(grants={"data": host.grant}, is_captured=True))
+    table.write_bytes(b"rows")
+    while not (await host.jobs.run(JobOrder(key="earlier", sequence=1, action="backup.capture", body=body))).ended:
+        pass
+    capture = asyncio.create_task(host.run("backup.capture", order))
+    await asyncio.wait([capture], timeout=3 * crowd())  # enough for a capture that does not wait
+    await host.jobs.run(JobOrder(key="earlier", sequence=2))
+    assert (await capture).error == ""
+    stored = msgspec.msgpack.decode((await host.run("backup.create-set", order)).result, type=BackupSetResult)
+    assert stored.errors == {}
+    assert [made.snapshot and made.snapshot.size_bytes for made in stored.made.values()] == [len(b"rows")]

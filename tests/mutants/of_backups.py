@@ -229,4 +229,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if False:",
         "component/manager/volume_data/backups/test_backup_operations.py::test_a_failed_restore_holds_its_tasks_until_the_next_one",
     ),
+    safeguard(
+        "backups-share-a-snapshot",
+        "the cleanup of one backup does not delete the copy that the next backup reads",
+        "BackupSources._copy_of",
+        "self._copy_locks.setdefault(name, asyncio.Lock())",
+        "asyncio.Lock()",
+        "integration/test_backup_faults.py::test_a_backup_waits_for_the_cleanup_of_the_backup_that_has_given_way",
+    ),
 )

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Set
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.volumes.backups import copies
@@ -60,6 +61,8 @@ class BackupSources:
         self.lists_directory = volumes.store.directory / "backup-lists"
         self._is_clean = False
         self._cleaning = asyncio.Lock()
+        #: By fixed-size volume, the lock that is held while a backup has its copy inside the volume.
+        self._copy_locks = WeakValueDictionary[str, asyncio.Lock]()
 
     async def remove_leftovers(self) -> None:
         """Cleans up after a killed daemon: unpauses the containers that it left paused, and deletes the temporary
@@ -194,6 +197,8 @@ class BackupSources:
         if not self._store.has(name):
             scratch = await cleanup.enter_async_context(self.scratch())
             return IncrementalCopy(name, files, scratch, self.floor, options)
+        # All copies of a volume have one path, and a backup that has given way may still have its copy there.
+        await cleanup.enter_async_context(self._copy_locks.setdefault(name, asyncio.Lock()))
         cleanup.push_async_callback(self._remove_source, name)
         if self._store.get(name).file_system == BTRFS:
             await cleanup.enter_async_context(self._volumes.snapshots.held(name))
