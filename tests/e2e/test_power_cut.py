@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from chaos.writers import Writer
+from endurance.writers import Writer, counts_of_configs
 from support.cluster import Cluster
 from support.deadline import Deadline
 from support.env import require_binary, require_root, wait_until
@@ -115,8 +115,7 @@ def assert_recovered(swarm: Cluster, writers: list[Writer]) -> None:
 def list_configs(swarm: Cluster, host: str) -> dict[str, int]:
     """Returns what ``Writer.check`` takes; nothing while the host cannot answer."""
     with suppress(AssertionError, OSError):
-        specs = [config["Spec"] for config in swarm.get("/configs", host)]
-        return {spec["Name"]: int((spec.get("Labels") or {}).get("count", 0)) for spec in specs}
+        return counts_of_configs(swarm.get("/configs", host))
     return {}
 
 

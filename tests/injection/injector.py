@@ -91,8 +91,12 @@ class InjectedSwarm(Cluster):
 
 
 @contextmanager
-def injected_hosts(prefix: str, hosts: int, managers: int, *, disks: bool = False) -> Iterator[InjectedSwarm]:
-    """Makes a lab whose processes run under the injector, at first without faults. They are in no swarm yet."""
+def injected_hosts(
+    prefix: str, hosts: int, managers: int, *options: str, disks: bool = False
+) -> Iterator[InjectedSwarm]:
+    """Makes a lab whose processes run under the injector, at first without faults. They are in no swarm yet.
+    ``options`` are options of ``lab up``.
+    """
     require_root()
     require_binary("docker", "dockerd", "etcd", "nft")
     with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch, Lab(prefix) as lab:
@@ -100,5 +104,5 @@ def injected_hosts(prefix: str, hosts: int, managers: int, *, disks: bool = Fals
         patch.setenv("PYSWARM_LAB_DAEMON", shlex.join((*launch, "--config", os.devnull)))
         swarm = InjectedSwarm(lab, hosts, managers, Path(directory))
         lab.down()
-        lab.up(hosts, disks=disks)
+        lab.up(hosts, *options, disks=disks)
         yield swarm

@@ -5,8 +5,8 @@ import sys
 from itertools import product
 from pathlib import Path
 
+from endurance.round import dead_loops, is_listed_cause
 from injection.protocol import PROCESSES, FaultKind, ProcessExit
-from injection.round import dead_loops, is_listed_cause
 from injection.schedule import schedule
 from support.repository import ROOT
 

@@ -1,0 +1,3 @@
+FROM busybox
+ARG CONTENT
+RUN mkdir /site && echo $CONTENT > /site/content
