@@ -83,6 +83,7 @@ def test_a_label_that_a_move_has_written_is_no_evidence(world: World) -> None:
     deploy(world, EXTERNAL, DEPLOY)
     move(world)
     run(world, f"stack rm {PROJECT}")
+    world.wait(60)  # The history, which knows the volume, outlasts the stack for a while.
     earlier = replace(record(world), spec=replace(record(world).spec, labels={STACK_LABEL: PROJECT}))
     world.run(world.store.update(lambda tx: tx.update(replace(earlier, provenance=None))))
     world.wait(70)

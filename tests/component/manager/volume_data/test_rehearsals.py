@@ -161,9 +161,9 @@ def test_the_rehearsed_digest_is_deployed_although_the_tag_has_moved_and_a_rollb
     assert (shop.notice()["Verdict"], shop.notice()["Command"]) == ("", "pyswarm compose -p app drill --pull")
     assert shop.run(command).endswith("Project app runs the rehearsed images\n")
     assert (shop.image("web"), shop.image("migrate")) == (shop.new, shop.new)
-    first, second = map(json.loads, shop.run("compose history --format json").splitlines())
+    _, second = map(json.loads, shop.run("compose history --format json").splitlines())
     assert (second["Status"], second["Changes"]) == ("healthy", "migrate (rehearsed image), web (rehearsed image)")
-    assert shop.world.store.view.backups.find(first["Backup"]).is_for_deployment == (schedule != "0")
+    assert shop.world.store.view.backups.find(second["Backup"]).is_for_deployment == (schedule != "0")
     assert "up to date" in shop.run("compose up")
     shop.run("compose rollback --data --force")
     assert shop.image("web") == shop.old
