@@ -4,13 +4,27 @@ Some options exclude each other, so there are several services. A test fails for
 """
 
 import base64
+from collections.abc import Iterator
 from typing import Any
+
+import msgspec
+from msgspec import inspect
 
 from pyswarm.common.docker.labels import STACK_LABEL
 
 Json = dict[str, Any]
 SECOND_NS = 10**9
 MIB = 2**20
+#: The fields that no user can give a service.
+_NOT_OPTIONS = {
+    # Managers fill these in.
+    "Pyswarm.BuildArchitecture",
+    "Pyswarm.ImageKey",
+    "Pyswarm.ImageRebuilt",
+    # These are refused.
+    "TaskTemplate.NetworkAttachmentSpec",
+    "TaskTemplate.Runtime",
+}
 
 
 def every_option(network_id: str, secret_id: str, config_id: str) -> list[Json]:
@@ -92,6 +106,35 @@ def with_fixed_address(network_id: str, address: str) -> Json:
 def port(published: int, target: int, mode: str) -> Json:
     """Returns a published TCP port."""
     return {"Protocol": "tcp", "TargetPort": target, "PublishedPort": published, "PublishMode": mode}
+
+
+def declared_fields(info: inspect.Type, prefix: str = "") -> Iterator[str]:
+    """Yields the path of every option in a type, such as ``EndpointSpec.Ports.HostIP``."""
+    if isinstance(info, inspect.UnionType):
+        for alternative in info.types:
+            yield from declared_fields(alternative, prefix)
+    elif isinstance(info, inspect.CollectionType):
+        yield from declared_fields(info.item_type, prefix)
+    elif isinstance(info, inspect.StructType):
+        for field in info.fields:
+            if (path := prefix + field.encode_name) not in _NOT_OPTIONS:
+                yield path
+                yield from declared_fields(field.type, f"{path}.")
+
+
+def changed_fields(value: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yields the path of every field of an object that does not have its default, with its value if that is a
+    plain one."""
+    if isinstance(value, tuple):
+        for item in value:
+            yield from changed_fields(item, prefix)
+    elif isinstance(value, msgspec.Struct):
+        default = type(value)()
+        for field in msgspec.structs.fields(value):
+            if (item := getattr(value, field.name)) != getattr(default, field.name):
+                parts = list(changed_fields(item, f"{prefix}{field.encode_name}."))
+                yield prefix + field.encode_name, None if parts else item
+                yield from parts
 
 
 def _small_service(name: str, mode: Json) -> Json:

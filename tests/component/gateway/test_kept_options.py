@@ -2,7 +2,7 @@
 
 import json
 import shlex
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +13,7 @@ from msgspec import inspect
 from msgspec.structs import replace
 from support import programs, stock_client
 from support.clients import docker, pyswarm
-from support.every_option import Json, every_option, port, with_fixed_address
+from support.every_option import Json, changed_fields, declared_fields, every_option, port, with_fixed_address
 from support.user_api import UserApi, serving_users
 
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
@@ -24,16 +24,6 @@ from pyswarm.manager.consensus.state import Transaction
 
 pytestmark = pytest.mark.slow
 
-#: The fields that no user can give a service.
-NOT_OPTIONS = {
-    # Managers fill these in.
-    "Pyswarm.BuildArchitecture",
-    "Pyswarm.ImageKey",
-    "Pyswarm.ImageRebuilt",
-    # These are refused.
-    "TaskTemplate.NetworkAttachmentSpec",
-    "TaskTemplate.Runtime",
-}
 UPDATE = ("service", "update", "--detach")
 LOOPBACK = {**port(8471, 81, "host"), "HostIP": "127.0.0.1"}
 
@@ -119,35 +109,6 @@ def release(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     """Runs a test with each release of the stock client."""
     monkeypatch.setattr(programs, "PATH", f"{stock_client.directory_of(request.param)}:{programs.PATH}")
     return str(request.param)
-
-
-def declared_fields(info: inspect.Type, prefix: str = "") -> Iterator[str]:
-    """Yields the path of every option in a type, such as ``EndpointSpec.Ports.HostIP``."""
-    if isinstance(info, inspect.UnionType):
-        for alternative in info.types:
-            yield from declared_fields(alternative, prefix)
-    elif isinstance(info, inspect.CollectionType):
-        yield from declared_fields(info.item_type, prefix)
-    elif isinstance(info, inspect.StructType):
-        for field in info.fields:
-            if (path := prefix + field.encode_name) not in NOT_OPTIONS:
-                yield path
-                yield from declared_fields(field.type, f"{path}.")
-
-
-def changed_fields(value: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Yields the path of every field of an object that does not have its default, with its value if that is a
-    plain one."""
-    if isinstance(value, tuple):
-        for item in value:
-            yield from changed_fields(item, prefix)
-    elif isinstance(value, msgspec.Struct):
-        default = type(value)()
-        for field in msgspec.structs.fields(value):
-            if (item := getattr(value, field.name)) != getattr(default, field.name):
-                parts = list(changed_fields(item, f"{prefix}{field.encode_name}."))
-                yield prefix + field.encode_name, None if parts else item
-                yield from parts
 
 
 def reduced_to(shown: Any, given: Any) -> Any:
