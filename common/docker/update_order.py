@@ -82,7 +82,7 @@ def serves_clients(owner: Service | Task) -> bool:
     return bool(owner.endpoint.domains or declared_ports(owner.endpoint.ports, owner.spec.labels))
 
 
-def is_server(task: Task) -> bool:
+def shows_readiness(task: Task) -> bool:
     """Returns whether it can be observed when the task is ready: the task is a server, or its container has both
     an exposed port and a health check. Many images expose a port that their workers do not use.
     """

@@ -12,15 +12,16 @@ import msgspec
 
 from pyswarm.common.causes import Caused, DecisionCause, UpdateFacts
 from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.services.replicas import has_given_up
 from pyswarm.common.types import DomainTarget, JobStatus, Service, Task, TaskState, UpdateStatus
-from pyswarm.common.types.task import MADE_BY_UPDATE
+from pyswarm.common.types.task import MADE_BY_RESTART, MADE_BY_UPDATE
 
 #: The reason for creating or stopping a task. It has a cause if a later decision depends on it.
 Reason = str | Caused[DecisionCause]
 
 # These are the reasons for creating a task. The first three are keywords, which are stored and never change.
 SCALE: Final = "scale"
-RESTART: Final = "restart"
+RESTART: Final = MADE_BY_RESTART
 UPDATE: Final = MADE_BY_UPDATE
 NODE_FITS: Final = Caused("node fits", DecisionCause.NODE_FITS)
 # A task's history shows these texts in place of SCALE for a new service and for a job.
@@ -66,7 +67,7 @@ def stop_reason_or(task: Task, reason: Reason) -> Reason:
 
 def is_given_up(task: Task) -> bool:
     """Returns whether the task's stop reason says that the restart policy does not replace the task."""
-    return task.desired_state is TaskState.SHUTDOWN and task.stop_cause is DecisionCause.NOT_RESTARTED
+    return task.desired_state is TaskState.SHUTDOWN and has_given_up(task)
 
 
 class CreateTask(msgspec.Struct, frozen=True):

@@ -4,7 +4,7 @@ import msgspec
 
 from pyswarm.common.causes import DecisionCause, TaskCause
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.docker.update_order import declared_ports
+from pyswarm.common.services.replicas import is_meant_to_end
 from pyswarm.common.services.service_versions import ServiceVersion
 from pyswarm.common.services.task_texts import without_task_prefix
 from pyswarm.common.types import Task, TaskState
@@ -44,11 +44,9 @@ def ended_as_meant(task: Task) -> bool:
     """Returns whether an update's task has exited with 0 and was meant to, as a migration is.
 
     The restart condition alone does not tell, because many servers have ``on-failure`` too. So the slot's old task
-    must have completed as well, and the task must have neither a port nor a domain.
+    must have completed as well.
     """
-    if task.status.state is not TaskState.COMPLETE or task.spec.restart_policy.condition == "any":
-        return False
-    return task.may_complete and task.domain_port is None and not declared_ports(task.ports, task.service_labels)
+    return task.may_complete and task.status.state is TaskState.COMPLETE and is_meant_to_end(task, task.spec)
 
 
 def was_cut_short(task: Task) -> bool:

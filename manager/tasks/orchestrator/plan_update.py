@@ -26,9 +26,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pyswarm.common.causes import DecisionCause, UpdateCause, UpdateFacts
 from pyswarm.common.docker.labels import AUTO
-from pyswarm.common.docker.update_order import is_server, rollback_order, update_order, why_exclusive
+from pyswarm.common.docker.update_order import rollback_order, shows_readiness, update_order, why_exclusive
+from pyswarm.common.services.replicas import state_of
 from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import SECOND_NS, Service, Task, TaskState, UpdateConfig, timestamp
+from pyswarm.common.types.status import ReplicaHealth
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.consensus.state.taskhistory import KEPT, held_for, takes_room
@@ -321,7 +323,7 @@ def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
     """
     spec, successor = planning.versions.newest.spec, slot.successor
     order = rollback_order(spec) if rollback.is_going_back(planning.service) else update_order(spec)
-    if order != AUTO or successor is None or takes_room(successor) or not is_server(successor):
+    if order != AUTO or successor is None or takes_room(successor) or not shows_readiness(successor):
         return False
     return not any(map(why_exclusive, (successor, *slot.wanted)))
 
@@ -487,7 +489,10 @@ def _is_updated(planning: PlanContext, slot: PlannedSlot) -> bool:
     """
     if slot.settled and planning.is_clean(slot.tasks[-1]):
         return ended_as_meant(slot.tasks[-1])
-    return any(planning.is_clean(t) and t.is_serving for t in slot.wanted)
+    states = (
+        state_of(planning.service, t, planning.nodes.get(t.node_id)) for t in slot.wanted if planning.is_clean(t)
+    )
+    return ReplicaHealth.SERVING in states
 
 
 def _made_and_wanted(planning: PlanContext, slot: PlannedSlot) -> Iterator[Task]:

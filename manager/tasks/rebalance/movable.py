@@ -13,7 +13,13 @@ A task may move only if all of this is true:
 from collections.abc import Mapping, Sequence
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
-from pyswarm.common.docker.update_order import START_FIRST, STOP_FIRST, is_server, update_order, why_exclusive
+from pyswarm.common.docker.update_order import (
+    START_FIRST,
+    STOP_FIRST,
+    shows_readiness,
+    update_order,
+    why_exclusive,
+)
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
@@ -55,4 +61,4 @@ def _runs_alone(service: Service, task: Task) -> bool:
     order = update_order(service.spec)
     if order == STOP_FIRST and PROJECT_LABEL in service.spec.labels:
         return True
-    return service.spec.replicas == 1 and order != START_FIRST and not is_server(task)
+    return service.spec.replicas == 1 and order != START_FIRST and not shows_readiness(task)
