@@ -341,12 +341,14 @@ def wait_until_up(api: Api, services: Sequence[MovedService]) -> None:
 
     def problem() -> str:
         nonlocal steady, since_s
+        asked_s = time.monotonic()
         nodes, present, tasks, now_s = api.get("/nodes"), api.get("/services"), api.get("/tasks"), time.monotonic()
         lacks = readiness.lacks(present, tasks, nodes, now_s)
         if lacks or readiness.up_ids != steady or not since_s:
             steady, since_s = readiness.up_ids, now_s
         if not lacks:
-            return "" if now_s >= since_s + _STEADY_S else "the services keep restarting"
+            # The answer may be as old as the request, if the client has stalled in between.
+            return "" if max(asked_s - since_s, 0) >= _STEADY_S else "the services keep restarting"
         progress.show({lack.name: lack.reason for lack in lacks})
         reason = "these services do not come up: " + ", ".join(f"{lack.name} ({lack.reason})" for lack in lacks)
         if is_hopeless(lacks):

@@ -3,6 +3,7 @@
 import json
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -137,6 +138,26 @@ def test_the_wait_ends_only_for_a_cause_that_cannot_pass(tasks: list[Any], gives
         lacks = readiness.lacks(present, shown, [], now_s)
     assert [lack.reason for lack in lacks] == [tasks[-1]["Status"]["Err"]]
     assert is_hopeless(lacks) == gives_up
+
+
+def test_a_stall_of_the_client_does_not_count_as_time_in_which_a_task_ran(monkeypatch: pytest.MonkeyPatch) -> None:
+    services = make_inventory(survey_docker_swarm(Site().machines), encrypted=True).services
+    # The client stalls after the second answer, and the task ends meanwhile.
+    rounds = iter([("running", 0.0), ("running", 60.0), ("rejected", 60.0)])
+    clock = SimpleNamespace(now_s=1.0)
+
+    def get(path: str) -> Any:
+        if path != "/tasks":
+            return [service("db")] if path == "/services" else []
+        state, stall_s = next(rounds)
+        clock.now_s += stall_s
+        return [task(1, "running") if state == "running" else task(2, state, TaskCause.NO_ACCESS)]
+
+    api: Any = SimpleNamespace(get=get)
+    monkeypatch.setattr(actions, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    monkeypatch.setattr("pyswarm.cli.provision.health._POLL_S", 0.0)
+    with pytest.raises(CliError, match=r"do not come up: db \(error 2\)"):
+        actions.wait_until_up(api, services)
 
 
 @pytest.mark.parametrize(
