@@ -64,7 +64,8 @@ def with_settings_for_pause(
     if not (is_halted(service) and can_keep_old_settings(service)):
         return task
     old = _replaced_task(view.tasks.by_slot(service.id, task.slot_key))
-    if old is None:
+    # A slot that is no canary any more must not keep a version that was never promoted.
+    if old is None or old.spec_version > version.number:
         return task
     if is_clean(version, old, view.nodes.get(old.node_id)):
         # The reason has to outlast the restarts of the new release.
