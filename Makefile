@@ -16,7 +16,7 @@ E2E_FILES = $(shell grep -rL --include='test_*.py' mark.main_job tests/e2e)
 # The other files that run in `test-e2e`. They are chosen by name, so that neither target collects those of the other.
 SLOW_FILES = $(sort $(shell grep -rlFw --include='test_*.py' mark.slow tests))
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-vagrant test-arm test-failover test-names test-upgrade test-upkeep fuzz sim mutants chaos inject soak check bench bench-api bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
+.PHONY: help demo demo-down box test test-e2e test-long test-long-status test-quick test-explore coverage test-project test-vagrant test-arm test-failover test-names fuzz sim mutants check bench bench-api bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-takeover bench-volumes proto docs site screenshot setup venv constraints format
 
 ##@ Getting started
 
@@ -100,10 +100,6 @@ test-long: ## Run the parts that are due of all that `test` and `test-e2e` leave
 test-long-status: venv ## List the parts of `test-long`, which of them are due, and how long each took
 	@$(PY) tests/long/run.py --list
 
-test-upgrade: ## Upgrade swarms of the previous release under load, and an older swarm through that release
-	@deploy/setup.sh debian pipx
-	@$(PY) tests/upgrade/run.py $(ONLY)
-
 test-vagrant: box ## Run `vagrant up` with two emulated machines, and check them as hosts with systemd
 	@deploy/setup.sh emulator libvirt vagrant
 	@$(PY) tests/vagrant/run.py
@@ -119,9 +115,6 @@ test-failover: ## Test PostgreSQL under load with a synchronous standby, on two 
 test-names: setup ## Resolve every form of DNS name in Docker Swarm and in pyswarm, and compare the answers
 	@$(PY) tests/discovery/run.py $(ENGINES)
 
-test-upkeep: setup ## Restart, upgrade and prune engines, reload firewalls and change routes under a project
-	@$(PY) tests/upkeep/run.py $(if $(RELEASE),--release $(RELEASE)) $(if $(ONLY),--only $(ONLY)) $(SEED)
-
 test-project: setup ## Move the Compose project in DIR into a swarm and out again, and compare what it observes
 	@$(PY) tests/before_after/run.py $(OPTIONS) $(DIR)
 
@@ -135,16 +128,6 @@ fuzz: setup ## Give malformed inputs to the code that reads untrusted files, req
 mutants: ## Remove one safeguard at a time, and report each removal that its test does not notice
 	@deploy/setup.sh $(LONG_GROUPS)
 	@$(PY) tests/mutants/run.py $(NAMES)
-
-chaos: setup ## Kill and freeze managers, fill their disks and cut them off
-	@$(PY) tests/chaos/run.py $(if $(SECONDS),--seconds $(SECONDS)) $(if $(SEED),--seed $(SEED))
-
-inject: setup ## Make calls fail inside the daemons, managers and gateways, and check that the swarm converges
-	@$(PY) tests/injection/run.py $(if $(SECONDS),--seconds $(SECONDS)) $(SEED)
-
-soak: ## Run a month's use of examples/shop on three managers, and fail if anything keeps growing
-	@deploy/setup.sh debian browser
-	@$(PY) tests/soak/run.py $(if $(MINUTES),--minutes $(MINUTES))
 
 ##@ Benchmarks (options: docs/contributing/benchmarks.md)
 

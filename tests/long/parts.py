@@ -14,7 +14,7 @@ from support.repository import ROOT
 PATTERNS = {
     "kernel": "kernel/*",
     "runbooks": "e2e/runbooks/*",
-    "managers": "chaos/* e2e/*_manager* e2e/*_membership* e2e/*_power_cut* e2e/test_faults* e2e/*_context*",
+    "managers": "e2e/*_manager* e2e/*_membership* e2e/*_power_cut* e2e/test_faults* e2e/*_context*",
     "recovery": "e2e/*failover* e2e/*recovery* e2e/*host_lost*",
     "backups": "e2e/*backup*",
     "compose": "e2e/*_compose*",
@@ -31,20 +31,13 @@ PATTERNS = {
     "storage": "integration/*backup* integration/*volume* integration/*replica* integration/*standby*",
     "integration": "integration/*",
     "installed": "systemd/*",
+    "endurance": "endurance/*",
+    "upgrade": "upgrade/*",
     "simulated": "*",
-}
-#: The parts that are programs of their own.
-PROGRAMS = {
-    "upgrade": [sys.executable, "tests/upgrade/run.py", "three-managers", "one-manager"],
-    "upgrade-data": [sys.executable, "tests/upgrade/run.py", "volumes", "older-volumes", "restores"],
-    "inject": [sys.executable, "tests/injection/run.py", "--seconds=600", "1", "2", "3"],
-    "soak": [sys.executable, "tests/soak/run.py"],
-    "upkeep": [sys.executable, "tests/upkeep/run.py"],
-    "names": [sys.executable, "tests/discovery/run.py"],
 }
 #: The parts with emulated machines.
 _EMULATED = ("vagrant", "arm", "failover")
-_NEWEST, _MUTANTS = "tests/long/newest.py", "tests/mutants/run.py"
+_NAMES, _NEWEST, _MUTANTS = "tests/discovery/run.py", "tests/long/newest.py", "tests/mutants/run.py"
 #: The folders whose tests run one after the other, because they share their hosts or need a quiet machine.
 _IN_TURN = ("tests/endurance", "tests/systemd", "tests/upgrade")
 #: More than there are processors, as most tests wait most of the time.
@@ -68,8 +61,7 @@ def all_parts() -> dict[str, Part]:
     for path in filter(_may_have_long_tests, all_files):
         files[_part_of(path.relative_to(ROOT / "tests"))].append(str(path.relative_to(ROOT)))
     parts = {name: Part(pytest_command(paths), paths) for name, paths in files.items()}
-    for name, command in PROGRAMS.items():
-        parts[name] = Part(command, [word for word in command if word.endswith(".py")])
+    parts["names"] = Part([sys.executable, _NAMES], [_NAMES])
     for name in _EMULATED:
         # The target installs further packages.
         parts[name] = Part(["make", "--no-print-directory", f"test-{name}"], [f"tests/{name}/run.py"])
