@@ -1,6 +1,6 @@
 """Who may reach a service's published ports, and which of them are probably meant to be private. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, get_mixed_type_key, ip_address, ip_network
 
 from msgspec.structs import replace
@@ -112,23 +112,46 @@ def is_on_loopback(port: PortConfig) -> bool:
     return bool(port.host_ip) and ip_address(port.host_ip).is_loopback
 
 
-def with_present_addresses(previous: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns ``previous``, the spec to which a rollback returns, with each port on the addresses to which the
-    ``present`` spec limits it. A port that was on a loopback address does not move to another kind of address.
+def _is_on_all_addresses(port: PortConfig) -> bool:
+    return not port.host_ip or ip_address(port.host_ip).is_unspecified
+
+
+def with_present_addresses(
+    previous: ServiceSpec, present: ServiceSpec, unusable: Container[PortConfig] = ()
+) -> ServiceSpec:
+    """Returns ``previous``, the spec to which a rollback returns, with each port on its ``present`` addresses if
+    these restrict it: they are loopback addresses, or the port would be published on all addresses. The addresses
+    of the ``unusable`` present ports are not kept.
+
+    The service has at most its present number of replicas if a kept address leaves them fewer places: a port in
+    mode ``host`` allows one replica on each host, and most addresses belong to one host.
     """
+    moves = {port: _restricting(port, present, unusable) for port in ports_of(previous)}
+    staying = [port for port, kept in moves.items() if not kept]
     ports: list[PortConfig] = []
-    with_address = any(port.host_ip for port in ports_of(present))
-    for port in ports_of(previous):
-        same = with_same_number(port, ports_of(present)) if with_address else []
-        is_limited = same and all(other.host_ip and not ip_address(other.host_ip).is_unspecified for other in same)
-        if is_limited and (not is_on_loopback(port) or all(map(is_on_loopback, same))):
-            moved = (replace(port, publish_mode="host", host_ip=other.host_ip) for other in same)
-            ports += [other for other in moved if other not in ports]
-        else:
+    has_fewer_places = False
+    for port, kept in moves.items():
+        if not kept:
             ports.append(port)
-    if set(ports) == set(ports_of(previous)):
+        for other in kept:
+            # A number can be published on only one address of each IP version.
+            if all((":" in twin.host_ip) != (":" in other.host_ip) for twin in with_same_number(port, staying)):
+                ports.append(replace(port, publish_mode="host", host_ip=other.host_ip))
+            has_fewer_places |= not is_on_loopback(other) or port.publish_mode == "ingress"
+    if set(ports) == set(moves):
         return previous
-    return replace(previous, endpoint_spec=replace(previous.endpoint_spec or EndpointSpec(), ports=tuple(ports)))
+    if has_fewer_places and previous.mode.kind == present.mode.kind and 0 < present.replicas < previous.replicas:
+        previous = replace(previous, mode=present.mode)
+    endpoint_spec = replace(previous.endpoint_spec or EndpointSpec(), ports=tuple(dict.fromkeys(ports)))
+    return replace(previous, endpoint_spec=endpoint_spec)
+
+
+def _restricting(port: PortConfig, present: ServiceSpec, unusable: Container[PortConfig]) -> list[PortConfig]:
+    """Returns the ``present`` ports whose addresses the earlier ``port`` keeps in a rollback."""
+    same = with_same_number(port, (other for other in ports_of(present) if other.publish_mode == "host"))
+    if any(map(_is_on_all_addresses, same)) or not (_is_on_all_addresses(port) or all(map(is_on_loopback, same))):
+        return []
+    return [other for other in same if other not in unusable]
 
 
 def _as_label(networks: Sequence[IPv4Network | IPv6Network]) -> str:

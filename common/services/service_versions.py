@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
-from pyswarm.common.types import Endpoint, GivenAuth, Service, ServiceSpec, TaskSpec
+from pyswarm.common.types import Endpoint, GivenAuth, PortConfig, Service, ServiceSpec, TaskSpec
 from pyswarm.common.types.service import CANARY_LABEL
 
 
@@ -81,6 +81,13 @@ def versions_of(service: Service) -> ServiceVersions:
         endpoint = replace(endpoint, domains=())  # any domains are the stable version's
     newest = newest._replace(spec=_restricted_by(stable_spec, spec), endpoint=endpoint)
     return ServiceVersions(newest, stable, canaries.slots)
+
+
+def held_ports(service: Service) -> tuple[PortConfig, ...]:
+    """Returns the ports that a service publishes, and those that are reserved for its stable version."""
+    if service.canaries is None:
+        return service.endpoint.ports
+    return tuple(dict.fromkeys(port for each in versions_of(service).running for port in each.endpoint.ports))
 
 
 def is_canary(service: Service, slot_key: int | str) -> bool:

@@ -5,6 +5,7 @@ the checks share with the leader's allocator of domains and ports. Pure.
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.domains.labels import PROXY_PORTS
+from pyswarm.common.services.service_versions import held_ports
 from pyswarm.common.types import Domain, PortConfig, Service
 from pyswarm.manager.consensus.state.entry import TransactionOutcome
 from pyswarm.manager.consensus.state.view import View
@@ -31,13 +32,13 @@ def sharing_names(view: View, service_id: str, names: Iterable[str]) -> Iterator
             yield from ((domain.name, other) for domain in other.endpoint.domains if domain.name in wanted)
 
 
-def proxy_ports(service: Service, mode: str) -> list[PortConfig]:
+def proxy_ports(service: Service, mode: str, *, with_reserved: bool = False) -> list[PortConfig]:
     """Returns the service's TCP ports that are published in ``mode`` under a port number that the HTTP proxy
-    needs.
+    needs. ``with_reserved`` includes those that are reserved for a rollback of its canaries.
     """
     return [
         port
-        for port in service.endpoint.ports
+        for port in (held_ports(service) if with_reserved else service.endpoint.ports)
         if port.published_port in PROXY_PORTS and (port.protocol, port.publish_mode) == ("tcp", mode)
     ]
 
@@ -47,16 +48,19 @@ def port_conflicts(view: View, service: Service, mode: str) -> Iterator[tuple[Po
     domain.
 
     A conflict is (port, the service that publishes it, a service that has a domain). At least one of the two
-    services is ``service``, of which ``view`` may hold an older version.
+    services is ``service``, of which ``view`` may hold an older version. The first domain of ``service`` also
+    conflicts with the ports that are reserved for another service's rollback.
     """
     own = proxy_ports(service, mode)
     if not own and not service.endpoint.domains:
         return
+    stored = view.services.get(service.id)
+    is_first = stored is None or not stored.endpoint.domains
     for other in (service, *_others(view, service)):
         if other.endpoint.domains:
             yield from ((port, service, other) for port in own)
-        if service.endpoint.domains and other.endpoint.ports and other is not service:
-            yield from ((port, other, service) for port in proxy_ports(other, mode))
+        if service.endpoint.domains and other is not service:
+            yield from ((port, other, service) for port in proxy_ports(other, mode, with_reserved=is_first))
 
 
 def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
@@ -73,11 +77,11 @@ def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
     if taken := list(taken_domains(view, service)):
         domain, other = taken[0]
         return TransactionOutcome("conflict", message=f"domain {domain} is taken by service {other.id}")
-    if conflicts := list(port_conflicts(view, service, "ingress")):
-        port, publisher, _ = conflicts[0]
-        return TransactionOutcome(
-            "conflict", message=f"the proxy's port {port.published_port} is published by service {publisher.id}"
-        )
+    for port, publisher, _ in port_conflicts(view, service, "ingress"):
+        # A reservation is no invariant: an earlier release may have stored a domain beside a reserved port.
+        if port in publisher.endpoint.ports:
+            message = f"the proxy's port {port.published_port} is published by service {publisher.id}"
+            return TransactionOutcome("conflict", message=message)
     return None
 
 

@@ -25,7 +25,7 @@ from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.services.published_ports import (
     ports_of,
 )
-from pyswarm.common.services.service_versions import versions_of
+from pyswarm.common.services.service_versions import held_ports, versions_of
 from pyswarm.common.types import Node, PortConfig, Service, Task
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.transports import uses_wireguard, wireguard_port
@@ -62,14 +62,13 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
     if not wanted:
         return ()
     before = view.services.get(service.id)
-    held = _held_ports(before) if before is not None else ()
-    known = {(_key(port), port.publish_mode) for port in held}
+    known = {(_key(port), port.publish_mode) for port in before.endpoint.ports} if before is not None else set()
     others = [other for other in view.services.values() if other.id != service.id]
     # A host that is away does not count as listening on anything.
     nodes = [node for node in view.nodes.values() if not node.status.is_away]
     own = own_ports(view)
     new = [port for port in wanted if port.published_port and (_key(port), port.publish_mode) not in known]
-    taken = {_key(port) for other in others for port in _held_ports(other)} | own.keys()
+    taken = {_key(port) for other in others for port in held_ports(other)} | own.keys()
     if new:
         # The ports in use are indexed first, as there may be a thousand new ports.
         holders, engine_chosen = _holders(others), _engine_chosen_ports(view, others)
@@ -81,20 +80,13 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
                 raise _reserved_refusal(port, owner, _free_numbers(port.protocol, in_use, set(listeners)))
             _check_free(port, holders.get(_key(port), ()), listeners, visible)
             _check_not_engine_chosen(port, engine_chosen, visible)
-    return _choose(wanted, held, taken, nodes)
-
-
-def _held_ports(service: Service) -> Sequence[PortConfig]:
-    """Returns the ports that a service publishes, and those that are reserved for its stable version."""
-    if service.canaries is None:
-        return service.endpoint.ports
-    return list(dict.fromkeys(port for version in versions_of(service).running for port in version.endpoint.ports))
+    return _choose(wanted, held_ports(before) if before is not None else (), taken, nodes)
 
 
 def _holders(services: Iterable[Service]) -> dict[PortKey, list[tuple[Service, PortConfig]]]:
     found: dict[PortKey, list[tuple[Service, PortConfig]]] = {}
     for service in services:
-        for port in _held_ports(service):
+        for port in held_ports(service):
             found.setdefault(_key(port), []).append((service, port))
     return found
 
@@ -212,7 +204,7 @@ def require_unpublished(view: View, port: int) -> None:
     after it, on which the manager would accept joining nodes.
     """
     for service in view.services.values():
-        for held in _held_ports(service):
+        for held in held_ports(service):
             if held.protocol == "tcp" and held.published_port in (port, port + 1):
                 raise InvalidArgument(
                     f"port {held.published_port} is published by service {service.spec.name}: this host needs "

@@ -27,6 +27,7 @@ from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.services.published_ports import (
+    ports_of,
     with_present_addresses,
 )
 from pyswarm.common.types import Mount, ServiceSpec
@@ -39,8 +40,8 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
     These are the labels that set the password of the service's domains, the client networks allowed for its
     domains and ports, and the limits of its ports to IPv4 or IPv6. A restriction that only ``spec`` has stays too.
-    If both specs have a password or a list of allowed networks, the value in ``present`` counts. A port keeps its
-    present address.
+    If both specs have a password or a list of allowed networks, the value in ``present`` counts. A port keeps an
+    address that restricts it.
     """
     spec = with_present_addresses(spec, present)
     kept = {}
@@ -140,6 +141,19 @@ def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
         if old.get(path) != new.get(path):
             kept, former = new.get(path, "no volume"), old.get(path, "none")
             yield f"{wanted.name} keeps {kept} at {path}, where it had {former}: --data or 'up' changes that"
+
+
+def kept_addresses(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
+    """Yields a line for the user for each port that has another address after a rollback (``wanted``) than in the
+    deployment to which it returns (``recorded``), and one if the number of replicas stays for that reason.
+    """
+    earlier = set(ports_of(recorded))
+    for port in ports_of(wanted):
+        if port not in earlier:
+            number = port.published_port or port.target_port
+            yield f"{wanted.name} keeps port {number}/{port.protocol} on {port.host_ip}: 'up' changes that"
+    if wanted.replicas != recorded.replicas:
+        yield f"{wanted.name} keeps its number of replicas, as a port with an address allows one on each host"
 
 
 def _with_placement(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:

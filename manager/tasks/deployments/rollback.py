@@ -227,7 +227,7 @@ def _steps(
 
 
 def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str]) -> Iterator[str]:
-    """Yields a note for the user for each secret and data mount that a rollback does not return to what the
+    """Yields a note for the user for each secret, data mount and port that a rollback does not return to what the
     deployment ``target`` has recorded.
 
     ``wanted`` are the service specs after the rollback, and ``rotated`` are the names of the secrets that keep a
@@ -238,6 +238,7 @@ def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str])
         yield f"secret {name} was rotated, and keeps its present content"
     for recorded, spec in zip(target.spec.services, wanted, strict=True):
         yield from kept.kept_mounts(recorded, spec)
+        yield from kept.kept_addresses(recorded, spec)
 
 
 def _gained_domains_and_ports(

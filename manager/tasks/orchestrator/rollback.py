@@ -6,17 +6,20 @@ import dataclasses
 
 from msgspec.structs import replace
 
-from pyswarm.common.causes import UpdateFacts
+from pyswarm.common.causes import OVERDUE_CAUSES, TaskCause, UpdateFacts
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.published_ports import (
+    is_on_loopback,
     kept_by_automatic_rollback,
+    ports_of,
     with_present_addresses,
 )
+from pyswarm.common.services.replicas import has_run
 from pyswarm.common.services.service_versions import with_canary_count
 from pyswarm.common.services.update_messages import reason_of
-from pyswarm.common.types import Service, ServiceSpec, TaskState
+from pyswarm.common.types import PortConfig, Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import first_missing
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
@@ -28,6 +31,12 @@ from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, rolling_back
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
+
+#: The causes which show that a task's container was started, even if the task never became ready.
+_AFTER_START = OVERDUE_CAUSES | {
+    *(TaskCause.AWAITS_PORT, TaskCause.AWAITS_HEALTH),
+    *(TaskCause.NON_ZERO_EXIT, TaskCause.UNHEALTHY, TaskCause.OUT_OF_MEMORY),
+}
 
 
 def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None:
@@ -53,7 +62,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
     previous = with_canary_count(_before_rotation(service, spec), service.spec)
-    spec = with_present_addresses(previous, service.spec)
+    spec = with_present_addresses(previous, service.spec, _unusable_ports(tx.view, service, action.facts))
     keeps_addresses = spec != previous
     kept = kept_by_automatic_rollback(service.spec, spec)
     spec = replace(spec, labels=spec.labels | kept)
@@ -67,6 +76,8 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
         stays.append(f"the new restrictions in {' and '.join(kept)}")
     if keeps_addresses:
         stays.append("the new addresses of its ports")
+    if spec.mode != previous.mode:
+        stays.append("the new number of replicas")
     facts = dataclasses.replace(action.facts, kept="; ".join(stays), described_task_id=described_task_id)
     back = after_change(tx, service, spec, Trigger.AUTOMATIC_ROLLBACK)
     back = replace(back, update_status=rolling_back(tx.now, facts))
@@ -77,6 +88,18 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
         return back
     except PyswarmError as error:
         return replace(service, update_status=cannot_roll_back(service, str(error)))
+
+
+def _unusable_ports(view: View, service: Service, facts: UpdateFacts) -> list[PortConfig]:
+    """Returns the service's ports whose address may be what has broken the update: no task was started with it, or
+    the task that failed the update could not be started. Every host has the loopback addresses.
+    """
+    tasks = view.tasks.by_service(service.id)
+    started = (task for task in tasks if has_run(task) or _AFTER_START.intersection(task.status.causes))
+    usable = {port.host_ip for task in started for port in task.ports}
+    if (failed := view.tasks.get(facts.task_id)) is not None and TaskCause.START_FAILED in failed.status.causes:
+        usable.clear()
+    return [port for port in ports_of(service.spec) if port.host_ip not in usable and not is_on_loopback(port)]
 
 
 def _before_rotation(service: Service, stable: ServiceSpec) -> ServiceSpec:

@@ -143,7 +143,7 @@ async def test_a_projects_rollback_keeps_a_loopback_address_and_the_canaries(swa
     labels = {"pyswarm.update.canary": 1}
     swarm.write({"api": {**api, "image": "api:2", "ports": ["127.0.0.1:8080:80"], "labels": labels}})
     await swarm.compose("up")
-    await swarm.compose("rollback")
+    assert "api keeps port 8080/tcp on 127.0.0.1" in await swarm.compose("rollback")
     service = swarm.service("api")
     assert (service.spec.image, service.spec.canary_count) == ("api:1", 1)
     assert [port.host_ip for port in service.endpoint.ports] == ["127.0.0.1"]
