@@ -72,17 +72,16 @@ def after_change(
     kind = classify_change(present, spec)
     if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service):
         changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
-    # After such a scale-down, the last stable replica could become a canary.
-    shrinks = 0 < spec.replicas <= min(spec.canary_count, present.replicas - 1) and tx.can_store(NEW_FORMAT)
     if service.canaries is not None and previous is not None:
         stable = _stable_spec_after(previous, present, spec, kind, stable_versions or {})
         changed = _with_previous(changed, service, stable)
         has_new_version = classify_change(stable, spec).is_new_version
         if has_new_version and spec.canary_count and trigger is not Trigger.DEPLOYMENT_ROLLBACK:
-            is_same_wait = spec.canary_count == present.canary_count and not kind.is_new_version
-            canaries = replace(
-                service.canaries, keeps_stable=shrinks or (service.canaries.keeps_stable and is_same_wait)
-            )
+            # After such a scale-down, the last stable replica could become a canary. A new version needs it.
+            shrinks = 0 < spec.replicas <= min(spec.canary_count, present.replicas - 1)
+            keeps = shrinks or (service.canaries.keeps_stable and spec.canary_count == present.canary_count)
+            keeps_stable = keeps and not kind.is_new_version and tx.can_store(NEW_FORMAT)
+            canaries = replace(service.canaries, keeps_stable=keeps_stable)
             return _with_kept_canaries(service, changed, canaries, kind)
         return replace(changed, update_status=None) if service.awaits_promotion else changed
     tasks = tx.view.tasks.by_service(service.id)
@@ -90,7 +89,7 @@ def after_change(
     if kind.is_new_version and spec.canary_count and trigger is Trigger.UPDATE:
         wanted = [task for task in tasks if task.is_wanted]
         if _affects_tasks(changed, present, wanted, tx.view.nodes.get):
-            return _with_first_canaries(service, changed, wanted, on_trial=on_trial, keeps_stable=shrinks)
+            return _with_first_canaries(service, changed, wanted, on_trial=on_trial)
     if trigger is Trigger.RESTART and (spec.update_config or UpdateConfig()).failure_action != "rollback":
         on_trial = True
     elif kind <= ChangeKind.SCALE_OR_LABELS and is_watched(service, tasks, tx.now):
@@ -183,9 +182,7 @@ def _affects_tasks(
     return not stay or set(ports_of(present)) != set(ports_of(changed.spec))
 
 
-def _with_first_canaries(
-    service: Service, changed: Service, wanted: Sequence[Task], *, on_trial: bool, keeps_stable: bool
-) -> Service:
+def _with_first_canaries(service: Service, changed: Service, wanted: Sequence[Task], *, on_trial: bool) -> Service:
     """Returns ``changed``, which is ``service`` with a new version, with canaries. ``on_trial`` says that the spec
     before the update is not known to work.
     """
@@ -202,7 +199,7 @@ def _with_first_canaries(
             stable_domain_port=domain_port_of(versions_of(service).newest),
             stable_domain_target=endpoint.domain_target,
         )
-    return replace(changed, canaries=replace(canaries, keeps_stable=keeps_stable))
+    return replace(changed, canaries=canaries)
 
 
 def _earlier_canaries(service: Service, wanted: Sequence[Task]) -> Canaries | None:

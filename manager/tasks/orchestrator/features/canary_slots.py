@@ -7,7 +7,8 @@
   It does not if the service keeps data, which the new version may have changed.
 - Once the update awaits promotion, it gets further canaries only if none is left. So a scale-up adds replicas of
   the stable version.
-- After a scale-down, the last stable replica does not become a canary, even if the update then has none.
+- After a scale-down that brings no new version, the last stable replica does not become a canary, even if the
+  update then has none.
 """
 
 from collections.abc import Mapping, Sequence

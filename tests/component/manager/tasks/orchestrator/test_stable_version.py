@@ -174,12 +174,19 @@ async def test_a_scale_down_keeps_a_stable_replica(
     assert "v1" in images(user)
 
 
-async def test_an_update_that_scales_down_keeps_a_stable_replica_until_the_next_release(user: User) -> None:
-    await deploy(user, "v1")
-    await deploy(user, "crash", replicas=1)
-    assert (images(user), user.service("web").awaits_promotion) == (["v1"], True)
-    await deploy(user, "v3", replicas=1)
-    assert (images(user), user.service("web").awaits_promotion) == (["v3"], True)
+@pytest.mark.parametrize("is_waiting", [False, True])
+@pytest.mark.parametrize("image", ["v3", "crash"])
+async def test_a_new_version_is_tried_although_its_update_scales_down(
+    user: User, image: str, is_waiting: bool
+) -> None:
+    await deploy(user, "v1", PORT)
+    if is_waiting:
+        await deploy(user, "v2", PORT)
+    moved = replace(PORT, published_port=9090)
+    await deploy(user, image, moved, replicas=1)
+    assert [(task.spec.container_spec.image, task.ports) for task in user.wanted("web")] == [(image, (moved,))]
+    assert user.service("web").awaits_promotion == (image == "v3")
+    assert (user.status("web")[0] == "paused") == (image == "crash")
 
 
 @pytest.mark.parametrize("how", ["rollback", "failure"])
