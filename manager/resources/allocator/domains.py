@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.domains.labels import DomainLabels, names_of, read_spec
 from pyswarm.common.errors import AlreadyExists, InvalidArgument
+from pyswarm.common.services.published_ports import merged_networks
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Domain, Endpoint, PortConfig, Service
@@ -52,7 +53,8 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
 
 def _served_labels(service: Service, before: Endpoint) -> DomainLabels:
     """Returns the domain labels of the service's newest version, with those domains of its stable version that it
-    had ``before``. These close only if the newest version's domains have another certificate.
+    had ``before``. A service has one certificate, password and list of clients for all its domains. So the stable
+    version's domains close if the versions cannot agree on these.
     """
     versions = versions_of(service)
     newest = read_spec(versions.newest.spec)
@@ -61,12 +63,16 @@ def _served_labels(service: Service, before: Endpoint) -> DomainLabels:
     stable = read_spec(versions.stable.spec)
     if not newest.domains:
         return stable
-    if stable.certificate != newest.certificate:
+    if _access_to(stable) != _access_to(newest):
         return newest
     kept = [domain for domain in stable.domains if domain in before.domains and domain not in newest.domains]
     redirects = [name for name in stable.options.redirects if name not in newest.names and Domain(name) in kept]
     options = replace(newest.options, redirects=(*newest.options.redirects, *redirects))
     return newest._replace(domains=(*newest.domains, *kept), options=options)
+
+
+def _access_to(labels: DomainLabels) -> tuple[object, ...]:
+    return labels.certificate, labels.options.auth, merged_networks(labels.options.allow)
 
 
 def port_refusal(

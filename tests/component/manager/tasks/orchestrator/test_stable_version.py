@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from support.swarm import Swarm, service_spec
 from support.user import User
 
-from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, DOMAIN_LABEL, PORTS_ALLOW_LABEL
+from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, DOMAIN_AUTH_LABEL, DOMAIN_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.types import (
     SECOND_NS,
@@ -49,6 +49,10 @@ async def end_wait(user: User, how: str) -> None:
     else:
         await user.swarm.agents.fail(user.wanted("web")[0].id)
     await user.swarm.clock.advance(30)
+
+
+def served(user: User) -> list[str]:
+    return sorted(map(str, service_entry(user.service("web")).domains or ()))
 
 
 def images(user: User) -> list[str]:
@@ -143,19 +147,45 @@ async def test_a_lifted_restriction_waits_for_the_promotion(user: User) -> None:
 
 @pytest.mark.parametrize("new_domains", [["new.test"], []])
 async def test_a_removed_domain_is_served_until_the_promotion(user: User, new_domains: list[str]) -> None:
-    def served() -> list[str]:
-        return sorted(map(str, service_entry(user.service("web")).domains or ()))
-
     await deploy(user, "v1", labels=CANARY | {DOMAIN_LABEL: "old.test"})
     stable = user.wanted("web")[1:]
     await deploy(user, "v2", labels=CANARY | {DOMAIN_LABEL: ",".join(new_domains)} if new_domains else CANARY)
-    assert (served(), user.wanted("web")[1:]) == ([*new_domains, "old.test"], stable)
+    assert (served(user), user.wanted("web")[1:]) == ([*new_domains, "old.test"], stable)
     assert service_entry(user.service("web")).mesh_network_id
     assert (user.wanted("web")[0].domain_port is not None) == bool(new_domains)
     with pytest.raises(AlreadyExists):
         await user.create("rival", labels={DOMAIN_LABEL: "old.test"})
     await end_wait(user, "promotion")
-    assert served() == new_domains
+    assert served(user) == new_domains
+
+
+@pytest.mark.parametrize(
+    ("label", "old", "new", "stays"),
+    [
+        (DOMAIN_ALLOW_LABEL, "10.0.0.0/8", "203.0.113.0/24", False),
+        (DOMAIN_ALLOW_LABEL, "10.0.0.0/8", "10.1.0.0/16,203.0.113.0/24", True),
+        (DOMAIN_ALLOW_LABEL, "10.0.0.0/8", "", True),
+        (DOMAIN_AUTH_LABEL, "staff", "partners", False),
+        (DOMAIN_AUTH_LABEL, "staff", "", True),
+        (DOMAIN_AUTH_LABEL, "", "partners", True),
+    ],
+)
+async def test_a_removed_domain_admits_nobody_whom_its_version_refuses(
+    user: User, label: str, old: str, new: str, stays: bool
+) -> None:
+    for name in ("staff", "partners"):
+        await user.swarm.secret(name, HTPASSWD)
+    await deploy(user, "v1", labels=CANARY | {DOMAIN_LABEL: "intern.test", label: old})
+    before = user.service("web").endpoint
+    await deploy(user, "v2", labels=CANARY | {DOMAIN_LABEL: "partner.test", label: new})
+    assert ("intern.test" in served(user)) == stays
+    if stays:
+        options = user.service("web").endpoint.domain_options
+        assert options.is_protected
+        assert "203.0.113.0/24" not in options.allow
+        assert before.domain_options.auth in ("", options.auth)
+    await end_wait(user, "rollback")
+    assert served(user) == ["intern.test"]
 
 
 @pytest.mark.parametrize(
