@@ -12,7 +12,7 @@ from pyswarm.common.services.published_ports import merged_networks
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Domain, Endpoint, PortConfig, Service
-from pyswarm.manager.consensus.state.domains import port_conflicts, sharing_names, taken_domains
+from pyswarm.manager.consensus.state.domains import port_conflicts, proxy_ports, sharing_names, taken_domains
 from pyswarm.manager.consensus.state.view import View
 
 
@@ -54,11 +54,12 @@ def allocate_domains(view: View, service: Service, visible: View) -> Service:
 def _served_labels(service: Service, before: Endpoint) -> DomainLabels:
     """Returns the domain labels of the service's newest version, with those domains of its stable version that it
     had ``before``. A service has one certificate, password and list of clients for all its domains. So the stable
-    version's domains close if the versions cannot agree on these.
+    version's domains close if the versions cannot agree on these, or if a port of the proxy replaces the domains.
     """
     versions = versions_of(service)
     newest = read_spec(versions.newest.spec)
-    if versions.stable is versions.newest or not before.domains:
+    takes_proxy_port = proxy_ports(service, "ingress") or proxy_ports(service, "host")
+    if versions.stable is versions.newest or not before.domains or (takes_proxy_port and not newest.domains):
         return newest
     stable = read_spec(versions.stable.spec)
     if not newest.domains:

@@ -12,8 +12,8 @@ A service with the label ``pyswarm.update.canary`` gives a new version only to t
 - The stable version stays the previous spec until the promotion, also if a further update replaces the canaries.
   So a version that was never promoted is never the target of a rollback.
 - If the update follows another that is unfinished, the stable version is the one that most replicas run.
-- A restart and a rotation go to both versions. If such a rotation fails during the wait, the service is rolled
-  back to the stable version as it was before.
+- A restart, a rotation and the mere removal of a domain go to both versions. If such a rotation fails during the
+  wait, the service is rolled back to the stable version as it was before.
 - A rollback, an update back to the stable version, and the removal of the label end the canaries.
 """
 
@@ -26,6 +26,8 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.docker.labels import DOMAIN_LABEL, DOMAIN_REDIRECT_LABEL
+from pyswarm.common.domains.labels import format_domain, labels_of, parse_domains
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.published_ports import ports_of
@@ -243,8 +245,8 @@ def _stable_spec_after(
     stable: ServiceSpec, present: ServiceSpec, spec: ServiceSpec, kind: ChangeKind, versions: Versions
 ) -> ServiceSpec:
     """Returns the ``stable`` spec with these ``versions``, and with its share of a change from ``present`` to
-    ``spec``: the scale, a restart, and rotated secrets and configs. Secrets and configs that come with a new
-    version of the application belong to that version.
+    ``spec``: the scale, a restart, removed domains, and rotated secrets and configs. Domains, secrets and configs
+    that change with a new version of the application belong to that version.
     """
     template = with_versions(stable.task_template, versions)
     if kind is ChangeKind.RESTART:
@@ -252,4 +254,19 @@ def _stable_spec_after(
     if not kind.is_new_version:
         rotated = followed(spec.task_template).items() - followed(present.task_template).items()
         template = with_versions(template, dict(rotated))
+        stable = replace(stable, labels=stable.labels | _domain_labels_after(stable, present, spec))
     return _scaled_along(replace(stable, task_template=template), present, spec)
+
+
+def _domain_labels_after(stable: ServiceSpec, present: ServiceSpec, spec: ServiceSpec) -> dict[str, str]:
+    """Returns the labels that take those domains and redirects from the ``stable`` spec that a change from
+    ``present`` to ``spec`` removes. The names that replace them are added, so that a rollback leaves a site.
+    """
+    labels = {}
+    for label in (DOMAIN_LABEL, DOMAIN_REDIRECT_LABEL):
+        own, before, after = (parse_domains(labels_of(each).get(label, "")) for each in (stable, present, spec))
+        kept = {domain: port for domain, port in own.items() if domain in after or domain not in before}
+        if kept != own:
+            kept |= {domain: port for domain, port in after.items() if domain not in before}
+            labels[label] = ",".join(format_domain(domain, port) for domain, port in kept.items())
+    return labels

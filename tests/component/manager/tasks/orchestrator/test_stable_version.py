@@ -188,6 +188,27 @@ async def test_a_removed_domain_admits_nobody_whom_its_version_refuses(
     assert served(user) == ["intern.test"]
 
 
+@pytest.mark.parametrize("left", [[], ["b.test"], ["c.test"]], ids=["all", "one", "replaced"])
+async def test_a_domain_that_labels_alone_remove_closes_for_both_versions(user: User, left: list[str]) -> None:
+    for image in ("v1", "v2"):
+        await deploy(user, image, labels=CANARY | {DOMAIN_LABEL: "a.test,b.test"})
+    stable = [task.id for task in user.wanted("web")[1:]]
+    await deploy(user, "v2", labels=CANARY | {DOMAIN_LABEL: ",".join(left)} if left else CANARY)
+    assert (served(user), user.service("web").awaits_promotion) == (left, True)
+    assert [task.id for task in user.wanted("web")[1:]] == stable
+    await end_wait(user, "rollback")
+    assert (served(user), images(user)) == (left, ["v1"] * 3)
+
+
+@pytest.mark.parametrize("port", [PORT, HOST_PORT], ids=["ingress", "host"])
+async def test_a_port_of_the_proxy_replaces_a_domain_at_once(user: User, port: PortConfig) -> None:
+    await deploy(user, "v1", labels=CANARY | {DOMAIN_LABEL: "a.test"})
+    await deploy(user, "v2", replace(port, published_port=443))
+    assert (served(user), images(user)) == ([], ["v2", "v1", "v1"])
+    await end_wait(user, "rollback")
+    assert (served(user), user.service("web").endpoint.ports) == (["a.test"], ())
+
+
 @pytest.mark.parametrize(
     ("image", "replicas", "expected"),
     [("v2", 2, ["v2", "v1"]), ("v2", 1, ["v1"]), ("crash", 2, ["v1", "v1"]), ("crash", 1, ["v1"])],
