@@ -302,6 +302,10 @@ class ServiceChanges:
                 update = quoted_command("pyswarm service update", *_removing_options(kept), name)
                 warnings.append(f"a rollback never removes {' and '.join(kept)}: {update} does")
             spec = with_canary_count(replace(spec, labels=spec.labels | kept), service.spec)
+            if spec == service.spec and spec.canary_count != previous.canary_count:
+                count = option("--update-canary", str(previous.canary_count))
+                update = quoted_command("pyswarm service update", count, name)
+                warnings.append(f"a rollback keeps the number of canaries: change it with {update}")
             if spec == service.spec and warnings:
                 raise FailedPrecondition("; ".join(warnings))
             if spec == service.spec and has_gone_back(service):

@@ -270,6 +270,14 @@ async def test_a_rollback_keeps_the_number_of_canaries(user: User, how: str) -> 
     assert (user.image("web"), user.service("web").spec.canary_count) == ("v1", 1)
 
 
+async def test_a_rollback_of_only_the_number_of_canaries_is_refused(user: User) -> None:
+    await deploy(user, "v1", labels={})
+    service = user.service("web")
+    await user.actions.update("web", service.version.index, replace(service.spec, labels=CANARY))
+    with pytest.raises(FailedPrecondition, match=r"keeps the number of canaries: .* --update-canary.0 web"):
+        await user.roll_back("web")
+
+
 @pytest.mark.parametrize("is_waiting", [False, True])
 async def test_a_forced_update_replaces_every_replica(swarm: Swarm, user: User, is_waiting: bool) -> None:
     await deploy(user, "v1")
