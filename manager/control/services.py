@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import Option, option, quoted_command
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
@@ -369,7 +370,9 @@ class ServiceChanges:
                 check_mounts(callers_view(tx.view), changed, service)
                 require_databases_in_use(tx.view.volumes.values(), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
-            changed = with_paths(tx, with_endpoint(tx.view, changed))
+            # A leader of the previous release would promote without releasing what only the stable version has.
+            versions = changed if tx.can_store(NEW_FORMAT) else replace(changed, canaries=None)
+            changed = with_paths(tx, replace(changed, endpoint=with_endpoint(tx.view, versions).endpoint))
             tx.update(changed)
             return changed
 

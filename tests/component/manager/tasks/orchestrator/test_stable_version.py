@@ -1,12 +1,15 @@
 """What the stable version keeps while canaries wait, and what a rollback keeps, in virtual time."""
 
+from functools import partial
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.htpasswd import BCRYPT
 from support.swarm import Swarm, service_spec
 from support.user import User
 
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, DOMAIN_AUTH_LABEL, DOMAIN_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.types import (
@@ -16,10 +19,13 @@ from pyswarm.common.types import (
     NetworkAttachmentConfig,
     PortConfig,
     RestartPolicy,
+    Secret,
+    SecretSpec,
     UpdateConfig,
 )
 from pyswarm.common.types.service import CANARY_LABEL, ServiceExtras
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
+from pyswarm.manager.consensus.state import Transaction
 
 CANARY = {CANARY_LABEL: "1"}
 QUICK = UpdateConfig(monitor_ns=SECOND_NS)
@@ -174,10 +180,11 @@ async def test_a_removed_domain_admits_nobody_whom_its_version_refuses(
     user: User, label: str, old: str, new: str, stays: bool
 ) -> None:
     for name in ("staff", "partners"):
-        await user.swarm.secret(name, HTPASSWD)
-    await deploy(user, "v1", labels=CANARY | {DOMAIN_LABEL: "intern.test", label: old})
+        secret = Secret(id=name, spec=SecretSpec(name=name, data=f"{name}:{BCRYPT}\n".encode()))
+        await user.swarm.store.update(partial(Transaction.create, obj=secret))
+    await deploy(user, "v1", labels=CANARY | {DOMAIN_LABEL: "intern.test"} | ({label: old} if old else {}))
     before = user.service("web").endpoint
-    await deploy(user, "v2", labels=CANARY | {DOMAIN_LABEL: "partner.test", label: new})
+    await deploy(user, "v2", labels=CANARY | {DOMAIN_LABEL: "partner.test"} | ({label: new} if new else {}))
     assert ("intern.test" in served(user)) == stays
     if stays:
         options = user.service("web").endpoint.domain_options
@@ -191,9 +198,9 @@ async def test_a_removed_domain_admits_nobody_whom_its_version_refuses(
 @pytest.mark.parametrize("left", [[], ["b.test"], ["c.test"]], ids=["all", "one", "replaced"])
 async def test_a_domain_that_labels_alone_remove_closes_for_both_versions(user: User, left: list[str]) -> None:
     for image in ("v1", "v2"):
-        await deploy(user, image, labels=CANARY | {DOMAIN_LABEL: "a.test,b.test"})
+        await deploy(user, image, PORT, labels=CANARY | {DOMAIN_LABEL: "a.test,b.test"})
     stable = [task.id for task in user.wanted("web")[1:]]
-    await deploy(user, "v2", labels=CANARY | {DOMAIN_LABEL: ",".join(left)} if left else CANARY)
+    await deploy(user, "v2", PORT, labels=CANARY | {DOMAIN_LABEL: ",".join(left)} if left else CANARY)
     assert (served(user), user.service("web").awaits_promotion) == (left, True)
     assert [task.id for task in user.wanted("web")[1:]] == stable
     await end_wait(user, "rollback")
@@ -207,6 +214,18 @@ async def test_a_port_of_the_proxy_replaces_a_domain_at_once(user: User, port: P
     assert (served(user), images(user)) == ([], ["v2", "v1", "v1"])
     await end_wait(user, "rollback")
     assert (served(user), user.service("web").endpoint.ports) == (["a.test"], ())
+
+
+async def test_only_the_newest_version_is_allocated_beside_a_manager_of_the_previous_release(
+    user: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(user.swarm.store, "can_store", lambda number: number < NEW_FORMAT)
+    await deploy(user, "v1", PORT, labels=CANARY | {DOMAIN_LABEL: "old.test", PORTS_ALLOW_LABEL: "10.0.0.0/8"})
+    await deploy(user, "v2", PORT, labels=CANARY | {DOMAIN_LABEL: "new.test"})
+    waiting = user.service("web").endpoint
+    assert (served(user), images(user)) == (["new.test"], ["v2", "v1", "v1"])
+    await end_wait(user, "promotion")
+    assert user.service("web").endpoint == waiting
 
 
 @pytest.mark.parametrize(
