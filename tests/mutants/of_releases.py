@@ -51,7 +51,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "pause-keeps-old-settings",
         "a paused update does not spread the failed release",
         "with_settings_for_pause",
-        "if old is None:",
+        "if old is None or old.spec_version > version.number:",
         "if True:",
         PAUSED,
     ),
