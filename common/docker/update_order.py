@@ -77,9 +77,15 @@ def serves_clients(owner: Service | Task) -> bool:
     """Returns whether a service or a task is a server, which clients expect to run: it has a domain, publishes a
     port, or lists a port under ``expose``.
     """
+    labels = owner.service_labels if isinstance(owner, Task) else owner.spec.labels
+    return is_published(owner) or bool(declared_ports((), labels))
+
+
+def is_published(owner: Service | Task) -> bool:
+    """Returns whether a service or a task has a domain or publishes a port."""
     if isinstance(owner, Task):
-        return owner.domain_port is not None or bool(declared_ports(owner.ports, owner.service_labels))
-    return bool(owner.endpoint.domains or declared_ports(owner.endpoint.ports, owner.spec.labels))
+        return owner.domain_port is not None or bool(owner.ports)
+    return bool(owner.endpoint.domains or owner.endpoint.ports)
 
 
 def shows_readiness(task: Task) -> bool:

@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from pyswarm.common.causes import OVERDUE_CAUSES, DecisionCause, TaskCause
-from pyswarm.common.docker.update_order import serves_clients
+from pyswarm.common.docker.update_order import is_published, serves_clients
 from pyswarm.common.types import EPOCH, Node, Service, Task, TaskSpec, TaskState
 from pyswarm.common.types.status import ReplicaHealth
 from pyswarm.common.types.task import MADE_BY_RESTART, STOPPED_EVENT
@@ -58,7 +58,8 @@ def replicas_of(
         if len(in_slot) > 1:
             in_slot.sort(key=lambda task: task.created_at)
         replica = _replica(service, list(filter(is_current, in_slot)), node_of, now)
-        if is_current is not None and (replica is None or not replica.task.is_wanted):
+        is_decided = replica is not None and (replica.task.is_wanted or replica.task is in_slot[-1])
+        if is_current is not None and not is_decided:
             old = _replica(service, [task for task in in_slot if task.is_wanted], node_of, now)
             replica = old._replace(state=ReplicaHealth.OUTDATED) if old is not None else replica
         if replica is not None:
@@ -90,10 +91,14 @@ def state_of(service: Service, task: Task, node: Node | None) -> ReplicaHealth:
 
 def is_meant_to_end(owner: Service | Task, spec: TaskSpec) -> bool:
     """Returns whether a task with ``spec`` has done its work when it exits with 0. That is so in a job, and if the
-    task is not restarted then and is no server. ``owner`` is the task's service, or the task itself.
+    task is not restarted then and is no server. ``expose`` does not count if the task is never restarted.
+    ``owner`` is the task's service, or the task itself.
     """
     is_job = owner.job_iteration is not None if isinstance(owner, Task) else owner.spec.mode.is_job
-    return is_job or (spec.restart_policy.condition != "any" and not serves_clients(owner))
+    if is_job or spec.restart_policy.condition == "any":
+        return is_job
+    # A migration often inherits ``expose`` from its server, through ``extends`` or a YAML anchor.
+    return not (is_published(owner) if spec.restart_policy.condition == "none" else serves_clients(owner))
 
 
 def has_given_up(task: Task) -> bool:
@@ -126,6 +131,10 @@ def ready_until(task: Task, node: Node | None) -> datetime:
 
 def _replica(service: Service, tasks: Sequence[Task], node_of: NodeOf, now: datetime) -> ServiceReplica | None:
     """Returns the replica that has these tasks, which are sorted by age, or None if it is left out."""
+    for task in tasks:
+        # A job's task counts although it has completed after it was told to stop, as on a drained node.
+        if task.job_iteration is not None and task.status.state is TaskState.COMPLETE:
+            return ServiceReplica(ReplicaHealth.FINISHED, ended_at(task), task, tasks)
     newest = tasks[-1] if tasks and has_given_up(tasks[-1]) else None
     for task in tasks:
         if task.is_wanted:
