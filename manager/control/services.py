@@ -298,7 +298,10 @@ class ServiceChanges:
             warnings.clear()
             if spec != previous:
                 update = quoted_command("pyswarm service update", name)
-                warnings.append(f"a rollback keeps the addresses of published ports: change them with {update}")
+                scale = "" if spec.mode == previous.mode else ", and with them the number of replicas"
+                warnings.append(
+                    f"a rollback keeps the addresses of published ports{scale}: change them with {update}"
+                )
             if kept := kept_by_rollback(service.spec, spec):
                 update = quoted_command("pyswarm service update", *_removing_options(kept), name)
                 warnings.append(f"a rollback never removes {' and '.join(kept)}: {update} does")

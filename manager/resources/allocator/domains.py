@@ -92,6 +92,11 @@ def port_refusal(
             f"port {number} is in use by the proxy, for the domains of {_named(routed, visible)}: "
             "publish another port, or give this service a domain"
         )
+    elif port not in publisher.endpoint.ports:
+        problem = (
+            f"the proxy needs port {number} for domains, but it is reserved for a rollback of "
+            f"{_named(publisher, visible)}: promote the canaries first"
+        )
     else:
         problem = (
             f"the proxy needs port {number} for domains, but it is published by {_named(publisher, visible)}: "
