@@ -371,8 +371,10 @@ async def test_grants_are_names_for_limited_users(world: StackWorld, tmp_path: P
 
 async def test_a_stack_is_checked_with_certificates_that_it_has_yet_to_bring(world: StackWorld) -> None:
     async def refusal(*services: dict[str, Any]) -> str:
-        brought = file_spec("shop_new", "shop", own_certificate("a.test").decode())
-        checked = await world.admin("POST", "/pyswarm/stacks/check", {"Services": services, "Secrets": [brought]})
+        brought = [
+            file_spec(name, "shop", own_certificate("a.test").decode()) for name in ("shop_new", "shop_tls")
+        ]
+        checked = await world.admin("POST", "/pyswarm/stacks/check", {"Services": services, "Secrets": brought})
         return (checked.json or {}).get("Message", "")
 
     await add_secret(world, "shop_tls", own_certificate("old.test"))
