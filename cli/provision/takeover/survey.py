@@ -88,10 +88,13 @@ def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
             if attached["Target"] not in names:
                 names[attached["Target"]] = docker.get(f"/networks/{attached['Target']}")["Name"]
     contents = dict(zip(machines, hosts, strict=True))
+    # The specs are parsed before the threads start, because msgspec can crash the process if two threads use a
+    # type for the first time.
+    paths, images = _paths_and_images(services)
     return Survey(
         swarm=docker.get("/swarm"),
         nodes=docker.get("/nodes"),
-        hosts=on_each(machines, lambda machine: _with_paths_and_images(machine, contents[machine], services)),
+        hosts=on_each(machines, lambda machine: _with_paths_and_images(machine, contents[machine], paths, images)),
         services=services,
         tasks=docker.get("/tasks"),
         networks=networks,
@@ -101,14 +104,24 @@ def survey_docker_swarm(machines: Sequence[Machine]) -> Survey:
     )
 
 
-def _with_paths_and_images(machine: Machine, host: HostContents, services: Sequence[Service]) -> HostContents:
-    """Adds what a host has of the paths and images of these services, and the version of its engine's API."""
-    paths, images = set[str](), {container.get("ImageID", "") for container in host.tasks}
+def _paths_and_images(services: Sequence[Service]) -> tuple[set[str], set[str]]:
+    """Returns the paths on hosts where these services may keep data, and the services' images."""
+    paths, images = set[str](), set[str]()
     for spec in (service["Spec"] for service in services):
         paths.update(
             keepable_paths(MovedService(id="", name="", spec_json=json.dumps(spec), count=count_of(spec)))
         )
         images.add(spec["TaskTemplate"].get("ContainerSpec", {}).get("Image", ""))
+    return paths, images
+
+
+def _with_paths_and_images(
+    machine: Machine, host: HostContents, paths: set[str], images: set[str]
+) -> HostContents:
+    """Adds what a host has of these paths, of these images and of its tasks' images, and the version of its
+    engine's API.
+    """
+    images = images | {container.get("ImageID", "") for container in host.tasks}
     inspected = {ref: found(machine.engine, f"/images/{ref}/json") for ref in images if ref and "@" not in ref}
     layers = {ref: tuple(image["RootFS"].get("Layers") or ()) for ref, image in inspected.items() if image}
     api_version = machine.engine.get("/version")["ApiVersion"]
