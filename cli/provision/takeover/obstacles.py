@@ -148,6 +148,8 @@ def _of_service(service: MovedService, survey: Survey, inventory: Inventory) -> 
     published = {f"{p.get('PublishedPort')}/{p.get('Protocol', 'tcp')}" for p in json.loads(service.ports_json)}
     if taken := sorted(published & {*needed_ports(inventory), *_RESERVED_PORTS}):
         yield f"it publishes {abridged(taken)}, which pyswarm needs itself: give it another port"
+    if any(node["ID"] not in survey.by_node for node in survey.nodes):
+        return  # The replicas and the data on a host that is left out are unknown.
     if service.count is not None:
         yield from _unclear_data(service, survey, inventory)
         yield from _loose_paths(service, inventory)

@@ -124,6 +124,12 @@ def test_replicas_that_an_undo_would_renumber_are_an_obstacle() -> None:
     assert "docker service scale shards=3" in obstacles_of(survey)
 
 
+def test_a_host_that_is_left_out_makes_no_obstacle_of_its_replicas() -> None:
+    survey = surveyed()
+    found = obstacles_of(survey._replace(hosts=[host for host in survey.hosts if host.hostname != "h2"]))
+    assert found == "node h2 (192.0.2.2) is not among the hosts: name all nodes of the swarm"
+
+
 def test_a_service_with_data_must_run_the_image_that_the_swarm_would_take() -> None:
     survey = surveyed()
     containers = [{**container, "ImageID": "sha256:15"} for container in survey.by_node["h3"].tasks]
