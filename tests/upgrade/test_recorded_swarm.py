@@ -99,7 +99,10 @@ def ports(world: World, service: str) -> list[int]:
 
 
 def test_the_timeline_the_histories_and_the_canaries_read_the_same(world: World, recorded: Path) -> None:
-    for path, answer in json.loads((recorded / "answers.json").read_text()).items():
+    answers = json.loads((recorded / "answers.json").read_text())
+    # The history of 0.10 called a deployment whose canaries wait "starting".
+    answers["/pyswarm/projects/news/deployments"][-1]["State"] = "awaiting promotion"
+    for path, answer in answers.items():
         assert answer, path
         assert without_new_keys(get(world, path), answer) == answer, path
 

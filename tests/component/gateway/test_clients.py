@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm, read_to_end
 from support.gateway_fakes import PATH, FakeControl, Rig, run, running_gateway
 
+from pyswarm.common.causes import NodeCause
 from pyswarm.common.errors import Leaderless, PyswarmError, Unavailable
 from pyswarm.common.nodes.disk_error import disk_error
 from pyswarm.common.types import UpdateStatus
@@ -157,7 +158,8 @@ async def test_node_commands_list_inspect_update_and_remove_nodes(manager: Rig) 
 
 async def test_a_full_disk_is_not_shown_as_a_failed_engine(manager: Rig) -> None:
     worker = next(n for n in manager.control.nodes.values() if n.description.hostname == "h2")
-    description = replace(worker.description, engine_error=disk_error("it is full"))
+    error, cause = disk_error("it is full"), NodeCause.DISK_NOT_WRITABLE
+    description = replace(worker.description, engine_error=error, engine_cause=cause)
     manager.control.nodes[worker.id] = replace(worker, description=description)
     assert "Ready (disk not writable)" in await pyswarm(manager, "node", "ls")
 

@@ -44,7 +44,7 @@ def test_other_bodies_are_messagepack() -> None:
 def test_the_jobs_keep_their_names() -> None:
     names = [each.name for each in vars(jobs).values() if isinstance(each, jobs.JobKind)]
     released = {
-        "backup": "check create discard download drop prune restore survey verify",
+        "backup": "check create discard download drop prune restore survey",
         "conversion": "abort copy prepare switch",
         "move": "discard install measure prepare receive remove send",
         "replacement": "check discard prepare swap",

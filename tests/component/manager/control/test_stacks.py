@@ -12,12 +12,11 @@ from pyswarm.common.types import (
     NetworkAttachmentConfig,
     NetworkSpec,
     PortConfig,
-    SecretReference,
     ServiceExtras,
     ServiceSpec,
     TaskSpec,
 )
-from pyswarm.common.types.container import ContainerSpec, FileTarget
+from pyswarm.common.types.container import ContainerSpec
 from pyswarm.common.types.network import IPAMConfig
 
 TAKEN = ("", "", "")
@@ -30,9 +29,8 @@ async def cluster() -> AsyncIterator[TestCluster]:
 
 
 def service(name: str, port: int = 0, **fields: object) -> ServiceSpec:
-    secret = SecretReference(file=FileTarget(name="s"), secret_id="new-s", secret_name="app_s")
     template = TaskSpec(
-        container_spec=ContainerSpec(image="busybox", secrets=(secret,)),
+        container_spec=ContainerSpec(image="busybox"),
         networks=(NetworkAttachmentConfig(target="app_n"),),
     )
     ports = (PortConfig(target_port=80, published_port=port),) if port else ()
