@@ -110,6 +110,8 @@ def test_every_manager_sends_the_events_of_the_cluster(cluster: Cluster, tmp_pat
             told = [text for text in watcher.told if "probe" not in text]
             # On a busy machine another manager may be elected, or a node seem to be away.
             told = [text for text in told if not text.startswith("node update") or "availability" in text]
+            # The leader goes on copying the backups that earlier tests have left in the shared lab.
+            told = [text for text in told if not text.startswith(("operation ", "backup "))]
             assert told == [
                 "network create watched",
                 "service create web",
