@@ -134,6 +134,11 @@ def _service_text(view: View, plan: HostLossPlan, service: ServicePlan) -> str:
     else:
         what = "cannot continue" if service.outcome is LossOutcome.BLOCKED else "continues with fewer tasks"
         text = f"{what}: {_explained(problem)}"
+        # A failover restores the groups that have a node, also if another group of the same service has none.
+        moved = [group for group in groups if group.problem is None and not group.is_automatic]
+        if volumes := [volume for group in moved for volume in group.volumes]:
+            targets = abridged(sorted({group.hostname for group in moved}), _MAX_NAMED)
+            text += f"; a part of it still moves to {targets}{_data_phrase(volumes)}"
     return "; ".join((text, *_mixed_copy_phrases(groups), *_newer_copy_phrases(groups), *service.notes))
 
 
