@@ -43,3 +43,16 @@ def test_the_client_comes_to_the_leaders_verdict_if_the_api_serves_none(tmp_path
         run("update", "--image=web:2", "agent")
         assert states("web") == [*["serving"] * (nodes - 1), "stranded"]
         assert states("agent") == [*["outdated"] * (nodes - 2), "serving"]
+
+
+def test_a_replica_serves_only_once_the_listed_tasks_show_that(tmp_path: Path) -> None:
+    """The tasks are read before the services, and ``up`` prints the addresses of the tasks that run."""
+    with simulated_swarm(tmp_path, 1, mock.Mock()) as world:
+        assert world.pyswarm("service", "create", "--no-resolve-image", "--name=web", "web:1").is_ok
+        with mock.patch.object(UnixTransport, "open", world._connect):
+            snapshot = snapshot_of(Client(world._rig.host), {})
+    service = snapshot.services["web"]
+    assert [replica.state for replica in snapshot.replicas(service)] == ["serving"]
+    snapshot.tasks_of(service)[0]["Status"]["State"] = "starting"
+    assert [replica.state for replica in snapshot.replicas(service)] == ["starting"]
+    assert [replica.state for replica in snapshot._replace(tasks={}).replicas(service)] == ["starting"]
