@@ -6,7 +6,7 @@ A replica is *filled* if it serves with the current spec, or has finished (``rep
 2. no update or rollback is under way, and
 3. the serving replicas have run for long enough to count as stable.
 
-The callers differ only in their patience:
+The callers differ only in how long they wait:
 
 - ``compose up`` also waits until outdated tasks are gone.
 - The leader marks a Compose project's deployments as healthy in its history. When it judges unasked, it waits

@@ -1,5 +1,5 @@
 """Gives each replica of a service its state. The status, the history of deployments and the clients that wait all
-use this verdict, and add only their own patience. Pure.
+use this verdict, and add only their own timeouts. Pure.
 
 - A replica is a slot, such as ``web.3``, that successive tasks fill. A global service has one on each node.
 - A replica serves if any of its tasks serves. Otherwise its newest task decides, and a task that is to run is
