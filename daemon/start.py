@@ -1,8 +1,5 @@
 """The entry point of ``pyswarmd``."""
 
-import os
-import signal
-import socket
 import sys
 
 from pyswarm.common.runtime.starting import allow_many_open_files, importing, share_one_arena
@@ -16,24 +13,12 @@ _LARGE_PACKAGES = (
     "pyswarm.manager.resources.allocator",
     "unittest",  # pyroute2 imports unittest.mock.
 )
-#: What a Python lacks if it was built for a very old Linux, as conda's is.
-_LINUX_NAMES = (
-    (os, "memfd_create"),
-    (os, "pidfd_open"),
-    (signal, "pidfd_send_signal"),
-    (socket, "TCP_NOTSENT_LOWAT"),
-)
 
 
 def main() -> None:
     # This check precedes the imports, as the daemon's dependencies are not installed on other systems.
     if sys.platform != "linux":
         sys.exit("pyswarmd runs only on Linux: install it on your servers with 'pyswarm swarm create USER@HOST'")
-    if missing := [f"{module.__name__}.{name}" for module, name in _LINUX_NAMES if not hasattr(module, name)]:
-        sys.exit(
-            f"pyswarmd: the Python {sys.executable} lacks {', '.join(missing)}: "
-            "install pyswarm with your distribution's python3"
-        )
     share_one_arena()
     allow_many_open_files()
     with importing(deferred=_LARGE_PACKAGES):

@@ -48,10 +48,10 @@ fail() {
 has() { command -v "$1" >/dev/null; }
 is_installed() { [[ $(dpkg-query -W -f='${db:Status-Status}' "$1" 2>/dev/null) == installed ]]; }
 
-# The system's Python is what hosts run pyswarm with. It is also a quarter faster than one that pyenv has built.
+# The release in .python-version comes first. A fresh Debian has only the system's Python, which its hosts run too.
 find_python() {
   local python
-  for python in /usr/bin/python3 python3; do
+  for python in "python$(<.python-version)" /usr/bin/python3 python3; do
     if "$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
       echo "$python"
       return
@@ -115,7 +115,7 @@ install_programs() {
 # $1 is what pip is to install. An environment with more extras than that serves too.
 install_libraries() {
   local stamp=.venv/.installed sources python
-  sources=$(cksum pyproject.toml setup.py common/version.py deploy/constraints.txt)
+  sources=$(cksum .python-version pyproject.toml setup.py common/version.py deploy/constraints.txt)
   case $(cat "$stamp" 2>/dev/null) in
     "$sources ${1%]}"*) return ;;
     "$sources "*) ;;

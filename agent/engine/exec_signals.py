@@ -1,10 +1,10 @@
 """Sends signals to ``exec`` processes, for which engines have no call."""
 
 import os
-import signal
 
 from pyswarm.agent.engine.api import Engine
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system import linux_calls
 from pyswarm.common.system.cgroups import is_in_container
 
 
@@ -20,7 +20,7 @@ async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
     if process is None:
         return
     try:
-        descriptor = os.pidfd_open(process.pid)
+        descriptor = linux_calls.pidfd_open(process.pid)
     except ProcessLookupError:
         return
     try:
@@ -30,7 +30,7 @@ async def send_signal(engine: Engine, exec_id: str, number: int) -> None:
             return
         if not is_in_container(process.pid, process.container_id):
             raise FailedPrecondition("the engine does not run beside pyswarmd, which cannot send signals there")
-        signal.pidfd_send_signal(descriptor, number)
+        linux_calls.pidfd_send_signal(descriptor, number)
     except (ProcessLookupError, FileNotFoundError):
         pass
     finally:

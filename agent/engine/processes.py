@@ -4,6 +4,7 @@ import asyncio
 import os
 
 from pyswarm.common.runtime.readable import until_readable
+from pyswarm.common.system import linux_calls
 from pyswarm.common.system.cgroups import is_in_container
 
 
@@ -17,7 +18,7 @@ async def watch_process(container_id: str, pid: int) -> bool:
     try:
         if not await asyncio.to_thread(is_in_container, pid, container_id):
             return False
-        descriptor = os.pidfd_open(pid)
+        descriptor = linux_calls.pidfd_open(pid)
     except (ProcessLookupError, FileNotFoundError):
         return False
     try:

@@ -27,10 +27,12 @@ MAX_OBJECT_BYTES = MAX_BACKUP_BYTES
 MAX_REQUESTS = 5000
 _CONNECT_TIMEOUT_S = 10.0
 _MAX_CONNECTIONS = 8
+#: A Python that was built for an old C library lacks this constant.
+_TCP_NOTSENT_LOWAT = 25
 _SOCKET_OPTIONS = [
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     # Otherwise the kernel takes megabytes at once, and sending them counts as waiting for the response.
-    (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 4 * PIECE_BYTES),
+    (socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, 4 * PIECE_BYTES),
 ]
 
 

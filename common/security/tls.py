@@ -22,7 +22,7 @@ from cryptography.x509.oid import NameOID
 
 from pyswarm.common.errors import FailedPrecondition, PermissionDenied
 from pyswarm.common.security.private_cas import accept_private_cas
-from pyswarm.common.system import strict_path
+from pyswarm.common.system import linux_calls, strict_path
 from pyswarm.common.system.durable import link_durably, write_durably
 
 MANAGER_OU = "swarm-manager"
@@ -260,7 +260,7 @@ def load_certificate(context: ssl.SSLContext, cert_pem: bytes, key_pem: bytes) -
     written to a disk.
     """
     # The ssl module reads certificates from files only; a memory file never touches a disk.
-    fd = os.memfd_create("pyswarm-certificate")
+    fd = linux_calls.memfd_create("pyswarm-certificate")
     try:
         os.write(fd, key_pem + b"\n" + cert_pem)
         context.load_cert_chain(f"/proc/self/fd/{fd}")

@@ -36,8 +36,8 @@ def run(*argv: str, stdin: str | None = None) -> str:
 
 
 def venv_bin() -> Path:
-    """Returns the folder with pyswarm's programs: that of $PYSWARM_LAB_VENV if set, or else of ``.venv``."""
-    return Path(os.environ.get("PYSWARM_LAB_VENV") or REPOSITORY / ".venv", "bin")
+    """Returns the folder with pyswarm's programs."""
+    return REPOSITORY / ".venv" / "bin"
 
 
 def clean_environment() -> dict[str, str]:

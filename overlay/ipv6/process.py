@@ -20,6 +20,7 @@ from typing import IO, NamedTuple, cast
 
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.runtime.readable import until_readable
+from pyswarm.common.system import linux_calls
 from pyswarm.common.system.programs import find_program
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
@@ -266,7 +267,7 @@ class RelayProcesses:
         self._stopping.update(relays)
         for relay in relays.values():
             with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(relay.pidfd, signal.SIGKILL)
+                linux_calls.pidfd_send_signal(relay.pidfd, signal.SIGKILL)
         for relay in relays.values():
             await relay.ended.wait()
 
@@ -288,7 +289,7 @@ class RelayProcesses:
                 start_new_session=True,
             )
         try:
-            pidfd = os.pidfd_open(child.pid)
+            pidfd = linux_calls.pidfd_open(child.pid)
         except OSError:
             # A relay that nobody watches would keep its port, and never be restricted or stopped.
             with child:
@@ -408,7 +409,7 @@ def _open_owner(path: Path) -> tuple[int, int] | None:
     with path.open("rb") as pid_file:
         try:
             pid = int(pid_file.read())
-            pidfd = os.pidfd_open(pid)
+            pidfd = linux_calls.pidfd_open(pid)
         except (ValueError, OSError):
             return None
         # The lock is tried last. If it is still held, the id has not passed to another process.

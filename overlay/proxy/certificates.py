@@ -4,13 +4,13 @@ would stop it for all domains.
 
 import asyncio
 import base64
-import os
 import re
 import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system import linux_calls
 from pyswarm.overlay.proxy.state import RSA_MARK, digest
 from pyswarm.overlay.proxy.words import is_plain
 
@@ -78,7 +78,7 @@ def _loadable(pem: str) -> str:
         lines.append(f"-----END {label}-----")
     text = "".join(f"{line}\n" for line in lines)
     # The ssl module reads keys only from files, and this one is in memory.
-    with open(os.memfd_create("certificate"), "w", encoding="ascii") as file:
+    with open(linux_calls.memfd_create("certificate"), "w", encoding="ascii") as file:
         file.write(text)
         file.flush()
         try:

@@ -10,7 +10,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from pyswarm.common.system import strict_path
+from pyswarm.common.system import linux_calls, strict_path
 from pyswarm.common.system.held_sockets import start_detached
 from pyswarm.common.system.programs import find_program
 from pyswarm.overlay.errors import OverlayError
@@ -130,8 +130,8 @@ class Device:
         pid, self.pid = self._uapi.pid(), None
         if pid is None:
             return
-        with suppress(ProcessLookupError), open(os.pidfd_open(pid), "rb", buffering=0) as process:
-            signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
+        with suppress(ProcessLookupError), open(linux_calls.pidfd_open(pid), "rb", buffering=0) as process:
+            linux_calls.pidfd_send_signal(process.fileno(), signal.SIGKILL)
             ended = select.poll()
             ended.register(process, select.POLLIN)
             ended.poll(_TIMEOUT_S * 1000)

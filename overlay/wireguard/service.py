@@ -15,7 +15,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.system import strict_path
+from pyswarm.common.system import linux_calls, strict_path
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, needs_tunnel, replicates
 from pyswarm.overlay.linux.links import find_underlay
@@ -292,7 +292,7 @@ class WireGuard(OverlayPart):
             os.close(pidfd)
         if pid is not None:
             try:
-                self._watched = (pid, os.pidfd_open(pid))
+                self._watched = (pid, linux_calls.pidfd_open(pid))
             except ProcessLookupError:
                 self._loop.wake()
             else:

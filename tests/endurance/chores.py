@@ -6,7 +6,6 @@
 """
 
 import json
-import os
 import random
 import select
 import time
@@ -23,6 +22,8 @@ from lab import api
 from lab.names import lab_of
 from support.env import wait_until
 from support.overlay_net import run
+
+from pyswarm.common.system import linux_calls
 
 ENGINES = {"h1": "own", "h2": "26", "h3": "28"}
 UPGRADED_HOST = "h2"
@@ -109,7 +110,7 @@ def _stop_engine(project: Upkeep, host: str) -> Outage | None:
         lab.kill(host, "engine", "TERM")
         project.wait_served_by(hosts, time.monotonic() + WITHDRAWN_S)
         return None
-    with ThreadPoolExecutor(1) as pool, open(os.pidfd_open(project.process_of(PAGE, host))) as process:
+    with ThreadPoolExecutor(1) as pool, open(linux_calls.pidfd_open(project.process_of(PAGE, host))) as process:
         stopping = pool.submit(lab.kill, host, "engine", "TERM")
         assert select.select([process], [], [], RECOVERY_TIMEOUT_S)[0], "the web server outlives its engine"
         outage = Outage(time.monotonic(), WITHDRAWN_S, host)

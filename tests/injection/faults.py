@@ -23,6 +23,8 @@ import uvloop
 from aiohttp.client_proto import ResponseHandler
 from injection.protocol import FaultKind, FaultPlan
 
+from pyswarm.common.system import linux_calls
+
 HANG_S, SLOW_ENGINE_S = 25, 5
 _PROGRAMS = ("iptables", "ip6tables", "nft", "ip", "tc", "restic")
 _BROKEN_PROGRAMS = ("echo an injected failure >&2; exit 1", "kill -KILL $$", f'sleep {HANG_S}; exec "$@"')
@@ -149,8 +151,10 @@ def _descriptors(dice: Dice) -> None:
         _fail_descriptor(dice, original.__name__)
         return original(*args, **kwargs)
 
-    for name in ("pipe", "pipe2", "dup", "pidfd_open", "memfd_create", "eventfd"):
+    for name in ("pipe", "pipe2", "dup", "eventfd"):
         wrap(os, name)(opening)
+    for name in ("pidfd_open", "memfd_create"):
+        wrap(linux_calls, name)(opening)
     wrap(socket, "socketpair")(opening)
 
     @wrap(socket.socket, "__init__")

@@ -19,6 +19,7 @@ from pyswarm.agent.images.received import ReceivedImages
 from pyswarm.agent.images.saved import SavedImages
 from pyswarm.agent.network.dataplane import local
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.system import linux_calls
 
 pytestmark = pytest.mark.integration_docker
 
@@ -127,7 +128,7 @@ async def test_a_later_agent_loads_a_saved_image_with_its_tags(
 
 async def test_the_kernel_tells_when_a_containers_process_ends(engine: DockerEngine, dockerd: Dockerd) -> None:
     container = await engine.inspect(dockerd.docker("run", "-d", "--network=none", "busybox", "sleep", "600"))
-    with mock.patch.object(os, "pidfd_open", wraps=os.pidfd_open) as opening:
+    with mock.patch.object(linux_calls, "pidfd_open", wraps=linux_calls.pidfd_open) as opening:
         watch = asyncio.ensure_future(watch_process(container.id, container.pid))
         await eventually(lambda: opening.called, "the watch has begun")
     assert not await engine.until_exited(container.id, os.getpid()), "the engine seems to have other PIDs"

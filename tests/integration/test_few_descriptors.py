@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 from support.descriptors import only_free_descriptors, open_descriptors
 
+from pyswarm.common.system import linux_calls
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.sandboxes import Sandboxes
@@ -27,6 +28,6 @@ def test_stopping_a_listener_whose_thread_has_ended_writes_to_no_other_file() ->
     sandboxes = Sandboxes()
     sandboxes.free()
     with ExitStack() as opened:
-        others = [opened.enter_context(open(os.memfd_create("other"), "rb")) for _ in range(3)]
+        others = [opened.enter_context(open(linux_calls.memfd_create("other"), "rb")) for _ in range(3)]
         sandboxes.close()
         assert [os.fstat(other.fileno()).st_size for other in others] == [0, 0, 0]

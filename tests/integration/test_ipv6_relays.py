@@ -20,6 +20,7 @@ from support.overlay_net import run
 
 from pyswarm.agent.host.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.system import linux_calls
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
 from pyswarm.overlay.host.leftovers import remove_leftover_relays
@@ -336,7 +337,7 @@ async def test_a_relay_that_cannot_be_watched_does_not_keep_its_port(
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
     with monkeypatch.context() as patched:
-        patched.setattr(os, "pidfd_open", no_descriptor)
+        patched.setattr(linux_calls, "pidfd_open", no_descriptor)
         with pytest.raises(OverlayError, match="Too many open files"):
             await process.RelayProcesses(run_dir).start(RelayPort("tcp", WEB.published))
     assert [Path(f"/proc/{pid}").exists() for pid in launched] == [False]

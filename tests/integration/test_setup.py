@@ -28,6 +28,7 @@ def machine(tmp_path: Path) -> Iterator[InstallHost]:
     machine = InstallHost(tmp_path)
     for name in ("deploy/setup.sh", "deploy/constraints.txt", "pyproject.toml", "setup.py", "common/version.py"):
         machine.put(f"/run/src/{name}", (ROOT / name).read_text())
+    machine.put("/run/src/.python-version", "3.99\n")  # As on a fresh Debian, that release is missing.
     machine.run("rm", "/usr/bin/python3")
     machine.put("/usr/bin/python3", _PYTHON)
     machine.put("/run/stand-ins/dpkg-query", '#!/bin/sh\n[ "$3" = python3-venv ] && echo installed\n')

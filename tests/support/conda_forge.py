@@ -20,7 +20,6 @@ PACKAGES = {
     "garage": "garage=2",
     "minio": "minio-server=2025",
     "ntfy": "ntfy=2",
-    "python": "python=3",
     "rclone": "rclone=1",
     "restic": "restic=0",
     "terraform": "terraform=1",

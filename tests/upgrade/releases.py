@@ -1,11 +1,8 @@
 """Earlier releases. Each is installed from this clone's history, with a Python environment of its own."""
 
-import compileall
 import os
-import re
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -42,10 +39,12 @@ class Release:
             self.directory.mkdir()
             archive = subprocess.check_output(["git", "archive", self.commit], cwd=REPOSITORY)
             subprocess.run(["tar", "-x", "-C", str(self.directory)], input=archive, check=True)
-            subprocess.run([sys.executable, "-m", "venv", str(self.directory / ".venv")], check=True)
+            # These releases refuse to start on a Python that is not the distribution's, such as conda-forge's.
+            subprocess.run(["/usr/bin/python3", "-m", "venv", str(self.directory / ".venv")], check=True)
             subprocess.run([self.program("pip"), "install", "-q", "-e", str(self.directory)], check=True)
             # As in an installation on a host. A daemon that has to compile its modules restarts far more slowly.
-            compileall.compile_dir(self.directory, quiet=2, rx=re.compile(r"/(\.venv|tests)/"))
+            compiling = ("-m", "compileall", "-qq", "-x", r"/(\.venv|tests)/", str(self.directory))
+            subprocess.run([self.program("python"), *compiling], check=True)
             (self.directory / "made").touch()
 
     @contextmanager

@@ -40,7 +40,7 @@ def _text(writer: _StackDumper, text: str) -> yaml.Node:
 
 def _tag_in_yaml_1_1(writer: _StackDumper, text: str) -> Any:
     """Returns the tag that YAML 1.1 gives the text if it is not quoted."""
-    return writer.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
+    return writer.resolve(yaml.ScalarNode, text, (True, False))
 
 
 _StackDumper.add_representer(str, _text)

@@ -6,6 +6,8 @@ import os
 
 import msgspec
 
+from pyswarm.common.system import linux_calls
+
 #: How many keys are kept. While the unlock key is being changed, the key file may need the old key or the new key.
 _KEPT = 2
 _MAX_BYTES = 4096
@@ -20,7 +22,7 @@ class UnlockKeys:
     """
 
     def __init__(self, fd: int | None = None) -> None:
-        self._fd = os.memfd_create("pyswarm-unlock-keys") if fd is None else fd
+        self._fd = linux_calls.memfd_create("pyswarm-unlock-keys") if fd is None else fd
 
     def fileno(self) -> int:
         """Returns the descriptor of the in-memory file, for a child process to inherit."""

@@ -25,7 +25,9 @@ def test_the_file_was_made_for_the_dependencies_of_today() -> None:
     assert direct == {canonicalize_name(each.name) for each in all_requirements()}
 
 
-@pytest.mark.parametrize(("python", "platform"), list(product(("3.11", "3.12", "3.13", "3.14"), PLATFORMS)))
+@pytest.mark.parametrize(
+    ("python", "platform"), list(product(("3.11", "3.12", "3.13", "3.14", "3.15"), PLATFORMS))
+)
 def test_each_dependency_has_one_version_that_it_allows(python: str, platform: tuple[str, str]) -> None:
     environment = {"python_version": python, "python_full_version": f"{python}.0"}
     environment |= {"sys_platform": platform[0], "platform_machine": platform[1]}

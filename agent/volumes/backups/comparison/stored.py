@@ -174,7 +174,8 @@ def _decompressed(data: bytes) -> bytes:
         from compression import zstd
     else:
         from backports import zstd
-    return zstd.decompress(data)
+    decompressed: bytes = zstd.decompress(data)
+    return decompressed
 
 
 def _aes_ctr(key: bytes, iv: bytes, data: bytes) -> bytes:

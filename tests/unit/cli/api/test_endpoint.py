@@ -140,7 +140,7 @@ def test_the_client_works_without_what_only_linux_has(tmp_path: Path) -> None:
 import importlib, os, pkgutil, socket, sys, time
 import pyswarm.cli
 for module, names in ((socket, "SO_PEERCRED AF_PACKET AF_NETLINK TCP_KEEPIDLE"), (time, "CLOCK_BOOTTIME"),
-                      (os, "O_PATH O_TMPFILE fdatasync pidfd_open sched_getaffinity")):
+                      (os, "O_PATH O_TMPFILE fdatasync sched_getaffinity")):
     for name in names.split():
         delattr(module, name)
 sys.modules.update(dict.fromkeys(["pyroute2", "uvloop", "grpc"]))
