@@ -55,7 +55,8 @@ class _Member(tarfile.TarInfo):
                 raise
             if archive.offset == 0 and not archive.pax_headers:
                 raise InvalidArgument("the file is not a tar archive") from exc
-            if kind == "InvalidHeaderError":
+            # Newer releases of Python read the header behind an extended header without this method.
+            if "InvalidHeaderError" in (kind, type(exc.__context__).__name__):
                 raise InvalidArgument(f"the archive is corrupt: bad header at byte {archive.offset}") from exc
             raise InvalidArgument(TRUNCATED) from exc
 
