@@ -202,7 +202,8 @@ async def test_every_key_can_be_read_by_members_and_written_by_managers_only(
 
 async def ask_as_peer(host: EtcdHost, target: EtcdHost) -> bytes:
     """Returns what etcd's peer port answers to this host's certificate."""
-    context = ssl.create_default_context(cafile=host.tls_files.ca)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(host.tls_files.ca)
     context.check_hostname = False
     context.load_cert_chain(host.tls_files.cert, host.tls_files.key)
     reader, writer = await asyncio.open_connection(target.ip, target.peer_port, ssl=context)

@@ -17,6 +17,7 @@ from pyswarm.common.types.backup_store import BackupStore, S3Credentials
 
 MIB = 1024**2
 OK = b"HTTP/1.1 200 OK\r\n"
+LONG_LINE = b"Padding: " + b"x" * 32_000 + b"\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 
 
@@ -69,13 +70,14 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
         pytest.param(OK + b"\r\n", b"x", id="body"),
         pytest.param(OK + b"Content-Length: 99999999999999\r\n\r\n", b"x", id="announced"),
         pytest.param(CHUNKED + b"ffffffffffff\r\n", b"x", id="chunk"),
-        pytest.param(CHUNKED + b"0\r\n", b"Trailer: x\r\n", id="trailers"),
-        pytest.param(b"", b"HTTP/1.1 100 Continue\r\n\r\n", id="interim responses"),
+        # The lines are long, so that the size ends the response before the count of newer releases of Python does.
+        pytest.param(CHUNKED + b"0\r\n", LONG_LINE, id="trailers"),
+        pytest.param(b"", b"HTTP/1.1 100 Continue\r\n" + LONG_LINE + b"\r\n", id="interim responses"),
         pytest.param(b"HTTP/1.1 403 Forbidden\r\n\r\n", b"x", id="error"),
     ],
 )
 def test_an_endless_response_is_refused(server: Server, start: bytes, repeated: bytes) -> None:
-    server.reply = lambda _: chain([start], repeat(repeated * 4096))
+    server.reply = lambda _: chain([start], repeat(repeated * (4096 // len(repeated) + 1)))
     with pytest.raises(FailedPrecondition, match=r"backup store s .*: the response is larger than 2 MiB$"):
         server.store().sizes("volumes")
 

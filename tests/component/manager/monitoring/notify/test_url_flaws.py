@@ -26,6 +26,7 @@ REVIEWED = {
     "looks up the URL's recipients again": {"mattermost", "nextcloud", "nostr", "vikunja"},
     "would close an incident, which the swarm never does": {"jira", "opsgenie"},
     "tries an expired subscription again": {"vapid"},
+    "concerns only attachments, which the swarm never sends": {"unlimitedmessaging"},
     "generates no PGP key": {"email"},
     "is the class of all plugins": {"base"},
 }  # fmt: skip
