@@ -4,7 +4,7 @@ import fcntl
 import json
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from .errors import LabError
 from .names import MAX_HOSTS, Lab, LabHost
@@ -71,13 +71,17 @@ def locked(lab: Lab) -> Iterator[None]:
     """Holds the lab's lock, so that only one command at a time changes the lab. The lock's file is removed with
     the lab.
     """
-    if lab.root.exists() and lab.root.stat().st_uid != 0:
-        raise LabError(f"{lab.root} is not owned by root: set PYSWARM_LAB_ROOT to a directory that is")
     while True:
-        lab.root.mkdir(mode=0o755, parents=True, exist_ok=True)
+        # With exist_ok, mkdir would fail if another lab's `down` removed the root before mkdir had examined it.
+        with suppress(FileExistsError):
+            lab.root.mkdir(mode=0o755, parents=True)
         try:
+            if lab.root.stat().st_uid != 0:
+                raise LabError(f"{lab.root} is not owned by root: set PYSWARM_LAB_ROOT to a directory that is")
             descriptor = os.open(lab.lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         except FileNotFoundError:  # another lab's `down` removed the empty root meanwhile
+            if lab.root.is_symlink():
+                raise
             continue
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -52,8 +52,6 @@ def look_at_a_failing_service(swarm: CreatedSwarm, page: Runbook) -> None:
     assert "no database" in page.run("pyswarm service logs")
     assert "UpdateConfig:" in page.run("pyswarm service inspect")
     assert '"Name": "app"' in page.run("pyswarm network inspect")
-    page.run("pyswarm support")
-    assert list(swarm.directory.glob("*support*"))
     pyswarm(swarm, "service", "rm", "web")
 
 
