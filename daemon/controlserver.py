@@ -72,6 +72,7 @@ class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
                 spec=spec,
                 given_settings=tuple(request.given_settings),
                 encrypt_if_public=request.encrypt_if_public,
+                clear_without_wireguard=request.clear_without_wireguard,
                 etcd_endpoints=tuple(request.etcd_endpoints),
                 former_swarm=msgspec.msgpack.decode(former, type=FormerSwarm) if former else None,
             )

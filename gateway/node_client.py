@@ -80,6 +80,7 @@ class NodeClient:
             spec=msgspec.msgpack.encode(options.spec),
             given_settings=options.given_settings,
             encrypt_if_public=options.encrypt_if_public,
+            clear_without_wireguard=options.clear_without_wireguard,
             etcd_endpoints=options.etcd_endpoints,
             former_swarm=msgspec.msgpack.encode(options.former_swarm) if options.former_swarm else b"",
         )

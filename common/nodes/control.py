@@ -57,6 +57,8 @@ class InitOptions(msgspec.Struct, frozen=True, kw_only=True):
     given_settings: tuple[str, ...] = ()
     #: Whether the swarm is encrypted if this host's address for the data path is public, whatever ``spec`` says.
     encrypt_if_public: bool = False
+    #: Whether ``encrypt_if_public`` has no effect on a host without WireGuard. Otherwise that host is refused.
+    clear_without_wireguard: bool = False
     etcd_endpoints: tuple[str, ...] = ()
     #: For a restore: the workers are lost too, so new hosts may have their addresses.
     hosts_lost: bool = False

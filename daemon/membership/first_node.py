@@ -34,6 +34,7 @@ from pyswarm.daemon.membership.preflight import (
     check_programs,
     check_root,
     local_data_path_addr,
+    why_cannot_encrypt,
 )
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
@@ -93,11 +94,13 @@ def with_encryption(options: InitOptions, data_path_addr: str, transport: str, d
         return options
     if not (options.encrypt_if_public and is_public(data_path_addr)):
         return options
+    if options.clear_without_wireguard and why_cannot_encrypt(transport):
+        return options
     try:
         check_encryption(transport, data_path_port)
     except FailedPrecondition as exc:
         raise FailedPrecondition(
             f"{exc}. The swarm would be encrypted because {data_path_addr} is a public address; to send the "
-            "containers' traffic in clear, give --encrypted=false"
+            "containers' traffic in clear, give --encrypted=false to 'pyswarm swarm init'"
         ) from exc
     return msgspec.structs.replace(options, spec=msgspec.structs.replace(options.spec, encrypted=True))

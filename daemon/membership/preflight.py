@@ -113,11 +113,17 @@ def check_encryption(transport: str, data_path_port: int) -> None:
     """Raises FailedPrecondition unless this host can run the WireGuard tunnel of an encrypted swarm: that needs
     the kernel's VXLAN, WireGuard, and the free UDP port ``data_path_port + 1``.
     """
-    if uses_forwarder(transport):
-        raise FailedPrecondition("--encrypted needs the kernel's VXLAN, and this host uses the UDP forwarder")
-    if reason := why_unavailable():
-        raise FailedPrecondition(f"--encrypted needs WireGuard on this host: {reason}")
+    if reason := why_cannot_encrypt(transport):
+        raise FailedPrecondition(reason)
     check_free("udp", data_path_port + 1, "WireGuard")
+
+
+def why_cannot_encrypt(transport: str) -> str:
+    """Returns what this host lacks for the WireGuard tunnel, or an empty string if it lacks nothing."""
+    if uses_forwarder(transport):
+        return "--encrypted needs the kernel's VXLAN, and this host uses the UDP forwarder"
+    reason = why_unavailable()
+    return reason and f"--encrypted needs WireGuard on this host: {reason}"
 
 
 def check_free(protocol: Literal["tcp", "udp"], port: int, purpose: str) -> None:

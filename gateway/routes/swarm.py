@@ -43,8 +43,9 @@ async def init(request: web.Request) -> web.Response:
     """Starts a cluster on this node. With ``ForceNewCluster`` in the body, it instead makes this node the only
     manager of its existing cluster.
 
-    The query's ``encryptIfPublic`` leaves the encryption to the daemon, which knows the data path's address.
-    Docker's clients never send it, because their users could not say no.
+    Unless the body decides on the encryption, the daemon does, as it knows the data path's address. With the
+    query's ``encryptIfPublic``, a host on a public address that has no WireGuard is refused. Docker's clients
+    never send it, because their users could not ask for a swarm without encryption.
     """
     backend = request.app[BACKEND]
     raw = decode_json(await request.read())
@@ -63,7 +64,8 @@ async def init(request: web.Request) -> web.Response:
         force_new_cluster=given.force_new_cluster,
         spec=spec,
         given_settings=given_settings(given.spec),
-        encrypt_if_public=flag(request, "encryptIfPublic") and given.spec.pyswarm.encrypted is None,
+        encrypt_if_public=given.spec.pyswarm.encrypted is None,
+        clear_without_wireguard=not flag(request, "encryptIfPublic"),
         etcd_endpoints=given.etcd_endpoints,
         former_swarm=given.former_swarm,
     )

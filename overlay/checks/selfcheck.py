@@ -38,6 +38,9 @@ log = get_logger("overlay")
 #: The interval between probes of all other hosts. With one packet for each host, every host of a hundred sends
 #: three packets a second.
 PROBE_S = 30.0
+#: After a start, the hosts are probed at this interval until all of them answer, but at most this many times. So
+#: ``status`` soon names the closed port of a host that has joined.
+_FIRST_PROBE_S, _FIRST_PROBES = 3.0, 10
 #: The random part of the interval, so that hosts do not all probe at the same moment.
 JITTER = 0.2
 MAX_FINDINGS = 100
@@ -92,6 +95,11 @@ class SelfCheck:
 
     async def run(self) -> None:
         """Probes the other hosts and a sample of their tasks regularly, until it is cancelled."""
+        for _ in range(_FIRST_PROBES):
+            await self._clock.sleep(_FIRST_PROBE_S)
+            reached = await self.probe()
+            if reached and all(result.ok for result in reached):
+                break
         while True:
             await self._clock.sleep(PROBE_S * random.uniform(1 - JITTER, 1 + JITTER))  # noqa: S311
             await self._paths.watch(_reachable(await self.probe()))

@@ -58,7 +58,7 @@ class NodeInfo(_message.Message):
     def __init__(self, local_state: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., role: _Optional[str] = ..., addr: _Optional[str] = ..., error: _Optional[str] = ..., manager_addrs: _Optional[_Iterable[str]] = ..., engine: _Optional[str] = ..., certs_dir: _Optional[str] = ..., version: _Optional[str] = ..., manager_addr: _Optional[str] = ..., has_session: _Optional[bool] = ...) -> None: ...
 
 class InitRequest(_message.Message):
-    __slots__ = ("advertise_addr", "listen_addr", "default_addr_pool", "subnet_size", "data_path_port", "availability", "force_new_cluster", "spec", "etcd_endpoints", "given_settings", "data_path_addr", "former_swarm", "encrypt_if_public")
+    __slots__ = ("advertise_addr", "listen_addr", "default_addr_pool", "subnet_size", "data_path_port", "availability", "force_new_cluster", "spec", "etcd_endpoints", "given_settings", "data_path_addr", "former_swarm", "encrypt_if_public", "clear_without_wireguard")
     ADVERTISE_ADDR_FIELD_NUMBER: _ClassVar[int]
     LISTEN_ADDR_FIELD_NUMBER: _ClassVar[int]
     DEFAULT_ADDR_POOL_FIELD_NUMBER: _ClassVar[int]
@@ -72,6 +72,7 @@ class InitRequest(_message.Message):
     DATA_PATH_ADDR_FIELD_NUMBER: _ClassVar[int]
     FORMER_SWARM_FIELD_NUMBER: _ClassVar[int]
     ENCRYPT_IF_PUBLIC_FIELD_NUMBER: _ClassVar[int]
+    CLEAR_WITHOUT_WIREGUARD_FIELD_NUMBER: _ClassVar[int]
     advertise_addr: str
     listen_addr: str
     default_addr_pool: _containers.RepeatedScalarFieldContainer[str]
@@ -85,7 +86,8 @@ class InitRequest(_message.Message):
     data_path_addr: str
     former_swarm: bytes
     encrypt_if_public: bool
-    def __init__(self, advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., default_addr_pool: _Optional[_Iterable[str]] = ..., subnet_size: _Optional[int] = ..., data_path_port: _Optional[int] = ..., availability: _Optional[str] = ..., force_new_cluster: _Optional[bool] = ..., spec: _Optional[bytes] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., given_settings: _Optional[_Iterable[str]] = ..., data_path_addr: _Optional[str] = ..., former_swarm: _Optional[bytes] = ..., encrypt_if_public: _Optional[bool] = ...) -> None: ...
+    clear_without_wireguard: bool
+    def __init__(self, advertise_addr: _Optional[str] = ..., listen_addr: _Optional[str] = ..., default_addr_pool: _Optional[_Iterable[str]] = ..., subnet_size: _Optional[int] = ..., data_path_port: _Optional[int] = ..., availability: _Optional[str] = ..., force_new_cluster: _Optional[bool] = ..., spec: _Optional[bytes] = ..., etcd_endpoints: _Optional[_Iterable[str]] = ..., given_settings: _Optional[_Iterable[str]] = ..., data_path_addr: _Optional[str] = ..., former_swarm: _Optional[bytes] = ..., encrypt_if_public: _Optional[bool] = ..., clear_without_wireguard: _Optional[bool] = ...) -> None: ...
 
 class InitReply(_message.Message):
     __slots__ = ("node_id",)

@@ -1,4 +1,4 @@
-"""Hosts with a second link between them, for the traffic of containers."""
+"""Hosts with a second link between them, for the traffic of containers. Its addresses count as public."""
 
 import re
 import signal
@@ -22,7 +22,7 @@ DATA_PATH = {"h1": "198.51.100.1", "h2": "198.51.100.2"}
 def cluster() -> Iterator[Cluster]:
     """Two hosts that are in no swarm yet. The second link, eth1, has the smaller MTU."""
     require_root()
-    require_binary("docker", "dockerd", "etcd", "nft", "tcpdump")
+    require_binary("docker", "dockerd", "etcd", "nft", "tcpdump", "wireguard-go")
     with Lab("path") as lab:
         lab.down()
         lab.up(2)
@@ -35,8 +35,8 @@ def cluster() -> Iterator[Cluster]:
 
 @contextmanager
 def capture(lab: Lab, device: str, senders: set[str]) -> Iterator[None]:
-    """Adds the senders of the VXLAN packets on a device of h1 to ``senders``."""
-    process = lab.popen("h1", "tcpdump", "-lnq", "--immediate-mode", "-i", device, "udp port 4789")
+    """Adds the senders of VXLAN's and WireGuard's packets on a device of h1 to ``senders``, each with the port."""
+    process = lab.popen("h1", "tcpdump", "-lnq", "--immediate-mode", "-i", device, "udp portrange 4789-4790")
     try:
         assert process.stdout is not None
         assert any("listening on" in line for line in process.stdout)
@@ -44,10 +44,10 @@ def capture(lab: Lab, device: str, senders: set[str]) -> Iterator[None]:
     finally:
         process.send_signal(signal.SIGINT)
         output = process.communicate(timeout=30)[0]
-    senders.update(re.findall(r"IP (\S+)\.\d+ > \S+\.4789:", output))
+    senders.update(map(":".join, re.findall(r"IP (\S+)\.\d+ > \S+\.(\d+):", output)))
 
 
-def test_containers_traffic_uses_only_the_data_path(cluster: Cluster) -> None:
+def test_containers_traffic_uses_only_the_data_path_and_is_encrypted_there(cluster: Cluster) -> None:
     lab = cluster.lab
 
     def pyswarm(host: str, *argv: str) -> subprocess.CompletedProcess[str]:
@@ -61,15 +61,21 @@ def test_containers_traffic_uses_only_the_data_path(cluster: Cluster) -> None:
     join = ("swarm", "join", "--token", token, "--advertise-addr", "eth0", lab.ip("h1"), "--data-path-addr")
     refused = lab.sh("h2", "docker", *join, "198.51.100.9", check=False)
     assert '--data-path-addr "198.51.100.9": it is not an address of this host' in refused.stderr
+    chain = "add chain inet fault in { type filter hook input priority -10; }"
+    for host in DATA_PATH:
+        lab.sh(host, "nft", f"add table inet fault; {chain}; add rule inet fault in udp dport 4790 drop")
     lab.sh("h2", "pyswarm", *join, "eth1")
+    wait_until(lambda: "Allow 4790/udp" in pyswarm("h1", "status").stdout, 35, "the status names the closed port")
+    for host in DATA_PATH:
+        lab.sh(host, "nft", "delete table inet fault")
     lab.sh("h1", "docker", "network", "create", "-d", "overlay", "app")
     create = ("docker", "service", "create", "-d", "--no-resolve-image", "--network", "app", "--name")
     lab.sh("h1", *create, "client", "--constraint", "node.hostname==h1", "busybox:latest", *SERVER)
     lab.sh("h1", *create, "web", "--constraint", "node.hostname==h2", "-p", "8099:80", "busybox:latest", *SERVER)
     (client,), (web,) = cluster.wait_running("client", 1), cluster.wait_running("web", 1)
     assert {peer["IP"] for peer in cluster.get("/networks/app")["Peers"]} == set(DATA_PATH.values())
-    assert "mtu 1350" in cluster.inside("h2", web.container, "ip", "link").stdout
-    assert "mtu 1350" in lab.sh("h2", "ip", "link", "show", "pswin").stdout
+    assert "mtu 1270" in cluster.inside("h2", web.container, "ip", "link").stdout
+    assert "mtu 1270" in lab.sh("h2", "ip", "link", "show", "pswenc").stdout
 
     lab.kill("h2", "daemon", "TERM")
     lab.start("h2", "daemon")
@@ -86,7 +92,7 @@ def test_containers_traffic_uses_only_the_data_path(cluster: Cluster) -> None:
         # This connection comes from h2's advertised address, and the mesh sends it back to h2.
         wait_until(lambda: published_port_answers("h2"), 30, "the mesh forwards h2's own connection")
         wait_until(lambda: pyswarm("h1", "network", "check").returncode == 0, 30, "the data plane is in order")
-    assert senders == {"eth0": set(), "eth1": set(DATA_PATH.values())}
+    assert senders == {"eth0": set(), "eth1": {f"{addr}:4790" for addr in DATA_PATH.values()}}
 
     assert "broken" not in pyswarm("h2", "doctor").stdout
     lab.sh("h2", "ip", "addr", "flush", "dev", "eth1")

@@ -35,7 +35,7 @@ volumes:
   data: {{driver_opts: {{size: 300M, fs: xfs}}}}
 """
 NO_TABLE = 'relation "orders" does not exist'
-#: Hosts probe each other every 30 s, and not before they have been ready for 45 s.
+#: Hosts probe each other every 30 s, and the results count once they have been ready for 45 s.
 TIMEOUT_S = 90
 #: The status reports a first image that takes over a minute to reach its host, as it can on a busy machine.
 SLOW_IMAGE = re.compile(r"ERROR .* waits for its image\n +Since: +(About a minute|\d+ minutes) ago")

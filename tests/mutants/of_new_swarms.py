@@ -16,11 +16,19 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "public-swarm-is-in-clear",
-        "'pyswarm swarm init' encrypts on a public address",
+        "'swarm init' encrypts on a public address",
         "with_encryption",
         "encrypted=True",
         "encrypted=False",
         f"{_ENCRYPTION}::test_a_swarm_on_a_public_address_is_encrypted",
+    ),
+    safeguard(
+        "dockers-swarm-is-in-clear",
+        "'docker swarm init' leaves a public swarm in clear only on a host without WireGuard",
+        "with_encryption",
+        " and why_cannot_encrypt(transport)",
+        "",
+        f"{_ENCRYPTION}::test_dockers_client_gets_a_swarm_in_clear_only_on_a_host_without_wireguard",
     ),
     safeguard(
         "clear-networks-have-no-notice",

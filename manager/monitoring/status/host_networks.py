@@ -1,8 +1,8 @@
 """Finds the faults of a host's own network for which no firewall is to blame, for the status. Pure.
 
 The faults are a full connection tracking table, an address that two machines have, a route that covers an overlay
-network or diverts the tunnel between hosts, published ports that fail over IPv6, and a saved ruleset that will not
-load.
+network or diverts the tunnel between hosts, the lack of WireGuard in an encrypted swarm, published ports that fail
+over IPv6, and a saved ruleset that will not load.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,7 +18,9 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
 from pyswarm.manager.monitoring.status.missing_nodes import last_known
+from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.nodes.nat import public_addr
+from pyswarm.manager.resources.allocator.transports import is_encrypted
 from pyswarm.manager.tasks.scheduler.routes import SwarmRoutes, keeps_network_up
 
 _MAX_DEVICE_CHARS = 15
@@ -42,6 +44,7 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             )
     for problem in _covered_networks(view):
         yield set(), problem
+    yield from _wireguard_problems(view)
     contested: set[str] = set()
     for holder, report in ready:
         for owner in filter(None, map(view.nodes.get, report.has_addrs_of)):
@@ -59,6 +62,28 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             yield {node.id}, _diversion_problem(node, report.diverting_device)
         if report.ipv6_faults:
             yield set(), ipv6_port_problem(node, report.ipv6_faults)
+
+
+def _wireguard_problems(view: View) -> Iterator[tuple[set[str], Problem]]:
+    """Yields an error for each ready node of an encrypted swarm that has no WireGuard, with the node's ID."""
+    if not is_encrypted(view):
+        return
+    for node in view.nodes.values():
+        if node.status.state is not NodeState.READY or not node.description.wireguard_error:
+            continue
+        name = node.display_name
+        problem = Problem(
+            severity=Severity.ERROR,
+            kind="network",
+            subject_id=node.id,
+            aspect="wireguard",
+            name=name,
+            title=f"Node {name} cannot use WireGuard",
+            cause=f"{sentence(node.description.wireguard_error)} The swarm is encrypted, so the node gets no "
+            "tasks of encrypted networks, and forwards no published ports.",
+            remedy=f"Correct that on {name}, or remove the node.",
+        )
+        yield {node.id}, problem
 
 
 def _covered_networks(view: View) -> Iterator[Problem]:

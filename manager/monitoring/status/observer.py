@@ -38,6 +38,9 @@ SAMPLE_NODES = 20
 #: For how long failed probes are ignored after a node became ready, or its network was repaired. Hosts probe every
 #: 30 s, so their results may be from before that.
 _SETTLE_TIME = timedelta(seconds=45)
+#: The same for the probes of a node that has just joined. That node has no earlier results, and repeats its first
+#: probes every few seconds.
+_JOIN_TIME = timedelta(seconds=15)
 #: For this long after a node is back, it is due to be asked for unsent volumes in each round, because it sets
 #: outdated volumes aside soon after its return. From then on it is due at this interval, or in each round while it
 #: has such volumes.
@@ -145,10 +148,8 @@ class NodeObserver:
         nodes report.
         """
         ready = [node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
-        ready_before = timestamp(self._clock.now()) - _SETTLE_TIME
-        settled = {
-            node.mesh_index: node for node in ready if (node.status.since or node.created_at) < ready_before
-        }
+        now = timestamp(self._clock.now())
+        settled = {node.mesh_index: node for node in ready if now - _ready_since(node) > _SETTLE_TIME}
         ready_ids = [node.id for node in ready]
         self._keep_faults_of(ready_ids)
         if not ready_ids:
@@ -158,9 +159,10 @@ class NodeObserver:
         reports = answers.replies
         self._note_firewalls(reports)
         failed: list[FailedPath] = []
-        for node in settled.values():
+        for node in ready:
             if node.id in reports:
-                failed += _failed_paths_from(node.id, reports[node.id], settled)
+                targets = settled if node.mesh_index in settled else _targets_of_new_node(node, ready, now)
+                failed += _failed_paths_from(node.id, reports[node.id], targets)
         # A host that has just died fails its probes before it counts as down, so the other end has to answer too.
         other_ends = dict.fromkeys(path.target for path in failed if path.target not in asked_ids)
         more = await self._queries.ask_all(
@@ -256,6 +258,20 @@ class NodeObserver:
         self.exposed, self.unsent = (
             self._of_members(found if view.volumes else {}) for found in (self.exposed, self.unsent)
         )
+
+
+def _ready_since(node: Node) -> datetime:
+    return node.status.since or node.created_at
+
+
+def _targets_of_new_node(node: Node, ready: Sequence[Node], now: datetime) -> dict[int, Node]:
+    """Returns, by mesh index, the nodes that had to answer the probes of a node that has just become ready. These
+    are the nodes that were ready before it, provided that it has just joined, and has had the time to probe.
+    """
+    since = _ready_since(node)
+    if since - node.created_at > _JOIN_TIME or now - since <= _JOIN_TIME:
+        return {}
+    return {other.mesh_index: other for other in ready if _ready_since(other) <= since}
 
 
 def _failed_paths_from(

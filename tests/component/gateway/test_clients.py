@@ -83,7 +83,7 @@ async def test_init_reports_which_settings_were_given_even_if_they_equal_the_def
 @pytest.mark.parametrize(
     ("client", "options", "backup_every_s", "encryption"),
     [
-        (docker, (), 3600, "no"),
+        (docker, (), 3600, "if public"),
         (pyswarm, (), 3600, "if public"),
         (pyswarm, ("--encrypted", "--volume-backup-every=6h"), 21_600, "yes"),
         (pyswarm, ("--encrypted=false", "--volume-backup-every=0"), 0, "no"),
@@ -97,6 +97,7 @@ async def test_a_new_swarm_has_backups_and_image_checks_with_either_client(
     extras = init.spec.pyswarm
     assert (extras.volume_backup_every_s, extras.image_check_every_s) == (backup_every_s, 86_400)
     assert (init.spec.encrypted, init.encrypt_if_public) == (encryption == "yes", encryption == "if public")
+    assert init.clear_without_wireguard is (client is docker)
     assert init.given_settings == tuple(option.partition("=")[0] for option in options)
 
 

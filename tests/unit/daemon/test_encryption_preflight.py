@@ -36,6 +36,19 @@ def test_a_public_host_that_cannot_encrypt_does_not_fall_back_to_clear_text() ->
     assert with_encryption(options, "10.0.0.7", "udp", 4789) == options
 
 
+@pytest.mark.parametrize(
+    ("transport", "lack", "is_encrypted"),
+    [("vxlan", "", True), ("vxlan", "install wireguard-go", False), ("udp", "", False)],
+)
+def test_dockers_client_gets_a_swarm_in_clear_only_on_a_host_without_wireguard(
+    transport: str, lack: str, is_encrypted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(preflight, "why_unavailable", lambda: lack)
+    monkeypatch.setattr(preflight, "check_free", lambda *_: None)
+    options = InitOptions(encrypt_if_public=True, clear_without_wireguard=True)
+    assert with_encryption(options, "203.0.113.7", transport, 4789).spec.encrypted is is_encrypted
+
+
 def test_a_host_that_cannot_encrypt_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(preflight, "why_unavailable", lambda: "install wireguard-go")
     with pytest.raises(FailedPrecondition, match="needs WireGuard on this host: install wireguard-go"):
@@ -51,3 +64,6 @@ def test_wireguards_port_must_be_free(monkeypatch: pytest.MonkeyPatch) -> None:
         port = holder.getsockname()[1]
         with pytest.raises(FailedPrecondition, match=f"port {port}/udp, which pyswarm needs for WireGuard"):
             preflight.check_encryption("vxlan", port - 1)
+        options = InitOptions(encrypt_if_public=True, clear_without_wireguard=True)
+        with pytest.raises(FailedPrecondition, match="--encrypted=false to 'pyswarm swarm init'"):
+            with_encryption(options, "203.0.113.7", "vxlan", port - 1)

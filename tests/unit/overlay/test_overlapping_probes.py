@@ -1,11 +1,45 @@
-"""A host's regular probe of the other hosts overlaps with the probe of ``network check``."""
+"""When a host probes the other hosts, and what counts if that overlaps with the probe of ``network check``."""
 
 import asyncio
 from unittest import mock
 
+import pytest
+
+from pyswarm.common.types import ProbeResult
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.overlay.checks.selfcheck import SelfCheck
 from pyswarm.overlay.etcd.model import OverlayState
+
+
+def _self_check(clock: mock.Mock, hosts: mock.Mock) -> SelfCheck:
+    unused = mock.Mock()
+    return SelfCheck(
+        node_id="n1",
+        clock=clock,
+        metrics=unused,
+        repairs=unused,
+        resolver=unused,
+        state=OverlayState,
+        hosts=hosts,
+        paths=unused,
+        idle=unused,
+        pids=unused,
+        check_networks=unused,
+        check_other_parts=(),
+    )
+
+
+@pytest.mark.parametrize(("failures", "early_probes"), [(0, 1), (3, 4), (99, 10)])
+async def test_a_host_repeats_its_first_probes_until_all_hosts_answer(failures: int, early_probes: int) -> None:
+    async def sleep(delay_s: float) -> None:
+        if delay_s > 5:
+            raise asyncio.CancelledError
+
+    answers = [(ProbeResult("n2", error="no answer"),)] * failures + [(ProbeResult("n2", True),)]
+    hosts = mock.Mock(probe=mock.AsyncMock(side_effect=answers), conflicts=mock.AsyncMock())
+    with pytest.raises(asyncio.CancelledError):
+        await _self_check(mock.Mock(sleep=sleep), hosts).run()
+    assert hosts.probe.await_count == early_probes
 
 
 async def test_a_slow_probe_does_not_replace_the_result_of_a_later_probe() -> None:
@@ -18,21 +52,7 @@ async def test_a_slow_probe_does_not_replace_the_result_of_a_later_probe() -> No
         await may_end.wait()
         return HostNetwork(diverting_device="vpn0")
 
-    unused = mock.Mock()
-    check = SelfCheck(
-        node_id="n1",
-        clock=unused,
-        metrics=unused,
-        repairs=unused,
-        resolver=unused,
-        state=OverlayState,
-        hosts=mock.Mock(probe=mock.AsyncMock(return_value=()), conflicts=conflicts),
-        paths=unused,
-        idle=unused,
-        pids=unused,
-        check_networks=unused,
-        check_other_parts=(),
-    )
+    check = _self_check(mock.Mock(), mock.Mock(probe=mock.AsyncMock(return_value=()), conflicts=conflicts))
     slow = asyncio.create_task(check.probe())
     await has_begun.wait()
     await check.probe()

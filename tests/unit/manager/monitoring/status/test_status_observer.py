@@ -1,19 +1,21 @@
 """Which failed probes count as a blocked tunnel."""
 
 from collections.abc import Mapping
+from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.status_world import NOW, node, view_of
+from support.status_world import NOW, node, status_of, view_of
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.types import Cluster, ClusterSpec, Node
 from pyswarm.common.types.paths import PathKind, ProbedPaths
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.monitoring.status.report import firewall_problems
 from pyswarm.manager.nodes.queries.broker import Answers, NodeUnreachable
-from pyswarm.proto.queries import KEEPER_FAULT
+from pyswarm.proto.queries import KEEPER_FAULT, NETWORK_PATHS
 
 
 @pytest.mark.parametrize("is_alive", [True, False])
@@ -36,6 +38,54 @@ async def test_a_host_that_has_just_died_is_no_blocked_tunnel(is_alive: bool) ->
     observer = NodeObserver(store, queries, VirtualClock(NOW.timestamp()))
     await observer.observe()
     assert [(path.source, path.target) for path in observer.failed_paths] == [(h1.id, h2.id)] * is_alive
+
+
+def _node(index: int, ready_s: int, joined_s: int, **description: str) -> Node:
+    """Returns a node that has joined, and has become ready, that many seconds ago."""
+    made = node(f"h{index}", **description)
+    status = replace(made.status, since=NOW - timedelta(seconds=ready_s))
+    return replace(made, mesh_index=index, status=status, created_at=NOW - timedelta(seconds=joined_s))
+
+
+async def _problems_after_failed_probes(h1: Node, h2: Node) -> list[str]:
+    """Returns the texts of an encrypted swarm's problems if no host answers the other's probes."""
+    report = ProbedPaths((PathKind(("wireguard",), "no answer"),), bytes((0, 1, 1)))
+
+    async def ask_all(query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+        return Answers(dict.fromkeys((h1.id, h2.id), report) if query is NETWORK_PATHS else {}, {})
+
+    objects = (h1, h2, Cluster(id="c", spec=ClusterSpec(encrypted=True)))
+    store: Any = SimpleNamespace(view=view_of(*objects))
+    queries: Any = SimpleNamespace(ask_all=ask_all)
+    observer = NodeObserver(store, queries, VirtualClock(NOW.timestamp()))
+    await observer.observe()
+    problems = status_of(*objects, failed_paths=observer.failed_paths).problems
+    return [f"{problem.title}. {problem.cause} {problem.remedy}" for problem in problems]
+
+
+@pytest.mark.parametrize(
+    ("h1_ready_s", "ready_s", "joined_s", "is_named"),
+    [
+        pytest.param(600, 16, 17, True, id="joined"),
+        pytest.param(20, 16, 17, True, id="joined a new swarm"),
+        pytest.param(600, 5, 6, False, id="its tunnel may not be up yet"),
+        pytest.param(600, 16, 600, False, id="back, with old results"),
+        pytest.param(5, 16, 17, False, id="the other end is just back"),
+    ],
+)
+async def test_a_closed_port_is_named_right_after_a_join(
+    h1_ready_s: int, ready_s: int, joined_s: int, is_named: bool
+) -> None:
+    found = await _problems_after_failed_probes(_node(1, h1_ready_s, 900), _node(2, ready_s, joined_s))
+    assert ["Allow 4790/udp" in text for text in found] == [True] * is_named
+
+
+@pytest.mark.parametrize("ready_s", [1, 600])
+async def test_a_host_without_wireguard_is_named_at_once_and_no_firewall_is_blamed(ready_s: int) -> None:
+    h2 = _node(2, ready_s, ready_s, wireguard_error="its kernel has no WireGuard")
+    [text] = await _problems_after_failed_probes(_node(1, 600, 900), h2)
+    assert text.startswith("Node h2 cannot use WireGuard. Its kernel has no WireGuard.")
+    assert not status_of(h2).problems
 
 
 async def test_a_firewall_is_a_problem_until_its_host_reports_it_no_more() -> None:
