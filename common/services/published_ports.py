@@ -112,7 +112,8 @@ def is_on_loopback(port: PortConfig) -> bool:
     return bool(port.host_ip) and ip_address(port.host_ip).is_loopback
 
 
-def _is_on_all_addresses(port: PortConfig) -> bool:
+def is_on_all_addresses(port: PortConfig) -> bool:
+    """Returns whether the port has no address, or one that stands for all addresses of an IP version."""
     return not port.host_ip or ip_address(port.host_ip).is_unspecified
 
 
@@ -149,7 +150,7 @@ def with_present_addresses(
 def _restricting(port: PortConfig, present: ServiceSpec, unusable: Container[PortConfig]) -> list[PortConfig]:
     """Returns the ``present`` ports whose addresses the earlier ``port`` keeps in a rollback."""
     same = with_same_number(port, (other for other in ports_of(present) if other.publish_mode == "host"))
-    if any(map(_is_on_all_addresses, same)) or not (_is_on_all_addresses(port) or all(map(is_on_loopback, same))):
+    if any(map(is_on_all_addresses, same)) or not (is_on_all_addresses(port) or all(map(is_on_loopback, same))):
         return []
     return [other for other in same if other not in unusable]
 

@@ -8,7 +8,7 @@ does not have is missing then, although the user has not removed it. The rules:
 - An option goes with what it belongs to: its mount, the health check, or for swap the memory limit.
 - Docker's clients do not know a port's ``HostIP``. A port that is sent without that field gets the address of the
   stored port that it matches or replaces. The update is refused if the replaced ports have several addresses or
-  another publish mode.
+  another publish mode, or if it removes a port on one address and adds a port on all addresses.
 - Nor do they know a network's ``IPv4Address``. A network that is sent without it keeps its fixed address.
 - A missing label that limits ports to one IP version is kept if those ports would otherwise open for both
   versions, as ``docker stack deploy`` cannot know the label.
@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.port_families import kept_families
+from pyswarm.common.services.published_ports import is_on_all_addresses
 from pyswarm.common.types import Network, PortConfig, ServiceSpec
 from pyswarm.gateway.docker_json import service_views
 from pyswarm.gateway.docker_json.specs import has_key, member, service_spec
@@ -219,23 +220,35 @@ def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> Compl
 
 def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_name: str) -> str:
     """Returns the host address to which the ``removed`` port that ``port`` replaces was bound, or an empty text if
-    it replaces no such port. A port replaces those with the same target port or published port. Raises
-    InvalidArgument if their publish mode differs from that of ``port``, or if they have several addresses.
+    it replaces no such port. A port replaces those with the same target port or published port.
+
+    Raises InvalidArgument if their publish mode differs from that of ``port``, or if they have several addresses.
+    It is also raised if ``port`` would be open on all addresses while a port on one address is removed, because
+    that may be the same port with two other numbers.
     """
-    replaced = [old for old in removed if old.host_ip and _share_a_number(old, port)]
+    bound = [old for old in removed if old.host_ip]
+    replaced = [old for old in bound if _share_a_number(old, port)]
+    limited = [old for old in bound if not is_on_all_addresses(old)]
+    if limited and all(map(is_on_all_addresses, replaced)):
+        raise _opening_refusal(limited[0], service_name)
     if not replaced:
         return ""
     first = replaced[0]
     if any((old.host_ip, old.publish_mode) != (first.host_ip, port.publish_mode) for old in replaced):
-        removal = option(
-            "--publish-rm", f"mode={first.publish_mode},target={first.target_port},protocol={first.protocol}"
-        )
-        command = quoted_command("docker service update", removal, service_name)
-        raise InvalidArgument(
-            f"port {_port_name(first)} is published only on {first.host_ip}, and this update could open it on "
-            f"other addresses: if you want that, run {command} first"
-        )
+        raise _opening_refusal(first, service_name)
     return first.host_ip
+
+
+def _opening_refusal(port: PortConfig, service_name: str) -> InvalidArgument:
+    """Returns the error for an update that could open the stored ``port`` on other addresses."""
+    removal = option(
+        "--publish-rm", f"mode={port.publish_mode},target={port.target_port},protocol={port.protocol}"
+    )
+    command = quoted_command("docker service update", removal, service_name)
+    return InvalidArgument(
+        f"port {_port_name(port)} is published only on {port.host_ip}, and this update could open it on other "
+        f"addresses: make the update with pyswarm, which can send an address, or run {command} first"
+    )
 
 
 def _share_a_number(port: PortConfig, other: PortConfig) -> bool:

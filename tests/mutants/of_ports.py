@@ -69,4 +69,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "True",
         "unit/manager/cluster/overlaymap/test_withheld_ports.py",
     ),
+    safeguard(
+        "renumbered-port-opens",
+        "another client does not open a port on one address by changing both of its numbers",
+        "_inherited_address",
+        "if limited and all(map(is_on_all_addresses, replaced)):",
+        "if False:",
+        "gateway/test_kept_options.py::test_a_port_does_not_open_when_both_of_its_numbers_change",
+    ),
 )

@@ -244,6 +244,29 @@ async def test_a_port_that_could_have_either_of_two_addresses_is_refused(service
         await services.update(with_ports(port(9000, 81, "host")))
 
 
+@pytest.mark.parametrize("mode", ["ingress", "host"])
+async def test_a_port_does_not_open_when_both_of_its_numbers_change(services: Services, mode: str) -> None:
+    await services.create_with_ports(LOOPBACK)
+    renumbering = ("--publish-rm", "mode=host,target=81", "--publish-add", f"mode={mode},published=9002,target=82")
+    refusal = await docker(services.rig, *UPDATE, *renumbering, "shop_admin", code=1)
+    assert "port 8471/tcp is published only on 127.0.0.1" in refusal
+    assert services.addresses() == {8471: "127.0.0.1"}
+
+    _docker, *suggested = shlex.split(refusal.split("'")[1])
+    await docker(services.rig, *suggested, "--detach")
+    await docker(services.rig, *UPDATE, *renumbering, "shop_admin")
+    assert services.addresses() == {9002: ""}
+
+
+async def test_only_a_port_on_one_address_keeps_a_new_port_from_opening(services: Services) -> None:
+    public = {**port(9001, 91, "host"), "HostIP": "0.0.0.0"}
+    await services.create_with_ports(LOOPBACK, public)
+    with pytest.raises(AssertionError, match=r"port 8471/tcp is published only on 127\.0\.0\.1"):
+        await services.update(with_ports(port(9002, 91, "host")))
+    await services.update(with_ports(port(8471, 81, "host"), port(9002, 92, "host")))
+    assert services.addresses() == {8471: "127.0.0.1", 9002: ""}
+
+
 async def test_a_script_removes_an_option_by_naming_it(services: Services) -> None:
     spec = with_ports(LOOPBACK)
     spec["TaskTemplate"]["ContainerSpec"]["OomScoreAdj"] = 100
