@@ -484,6 +484,7 @@ class Agent:
         Raises the error with which the leader refuses the address or the setup of the network fails. Unavailable
         is raised, for example, if there is no session with the leader or the setup takes too long.
         """
+        self._worker.check_address(options.addr)
         task_id = await self._session.attach(options)
         try:
             async with asyncio.timeout(ATTACH_TIMEOUT_S):
@@ -513,8 +514,8 @@ class Agent:
         return self._images.removal
 
     def detach(self, place_id: str) -> None:
-        """Releases the overlay address that ``attach`` reserved for a standalone container, if no container has
-        used it. ``place_id`` is the ID of the reservation, from the result of ``attach``.
+        """Releases the overlay address that ``attach`` reserved for a standalone container, unless a container
+        has it. ``place_id`` is the ID of the reservation, from the result of ``attach``.
         """
         self._worker.detach(place_id)
 

@@ -262,8 +262,8 @@ class NodeClient:
         )
 
     async def detach(self, place_id: str) -> None:
-        """Releases the address that was reserved for a standalone container on an overlay network. ``place_id`` is
-        the ID of the reservation.
+        """Releases the address that was reserved for a standalone container on an overlay network, unless a
+        container has it by now. ``place_id`` is the ID of the reservation.
         """
         try:
             await self._stub.Detach(node_pb2.DetachNetworkRequest(place_id=place_id), timeout=INFO_TIMEOUT_S)

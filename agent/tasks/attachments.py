@@ -37,7 +37,7 @@ class AttachmentManager(TaskDriver):
 
     def __init__(self, record: TaskRecord, context: NodeContext, *, allowed: bool) -> None:
         super().__init__(record, context, allowed=allowed)
-        self._unused = False  # Whether no container is going to be created for the attachment.
+        self._expects_container = True  # Whether a container may still get the address.
         self._ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._since_s = context.clock.monotonic()
         seen = record.status.container_status
@@ -76,12 +76,11 @@ class AttachmentManager(TaskDriver):
             self.changed.set()
 
     def give_up(self) -> None:
-        """Has the overlay address that was reserved for a standalone container released, because the container is
-        not going to be created. Does nothing if a container has used the address.
+        """Ends the wait for a standalone container, because the request to create or connect the container is
+        over. The reserved address is released unless a container has it.
         """
-        if not self._container_id:
-            self._unused = True
-            self.changed.set()
+        self._expects_container = False
+        self.changed.set()
 
     async def ready(self, container_id: str) -> None:
         """Waits until the overlay network is set up on this host for a standalone container. An empty
@@ -150,10 +149,12 @@ class AttachmentManager(TaskDriver):
             return None
         await context.networks.bring_up(task)
         attachment = self._attachment = context.networks.attachments(task)[0]
+        # This is read first, because the container may be created while the engine's answer is on its way.
+        expects_container = self._expects_container
         container = await context.engine.attached(attachment.network.name, attachment.addr)
         left_s = self._since_s + UNUSED_S - context.clock.monotonic()
         had_container = self.record.status.container_status is not None
-        if container is None and (had_container or self._unused or left_s <= 0):
+        if container is None and (had_container or not expects_container or left_s <= 0):
             self._end(TaskState.COMPLETE)
             return None
         if container is not None:

@@ -416,12 +416,20 @@ class Worker:
         return self._networks.is_internal(network_id)
 
     def detach(self, task_id: str) -> None:
-        """Releases the overlay address that the task ``task_id`` reserves for a standalone container, because the
-        container is not going to be created. Does nothing if the task is unknown or a container has used the
-        address.
+        """Releases the overlay address that the task ``task_id`` reserves for a standalone container, unless a
+        container has the address by now. Does nothing if the task is unknown.
         """
         if isinstance(manager := self._managers.get(task_id), AttachmentManager):
             manager.give_up()
+
+    def check_address(self, addr: str) -> None:
+        """Has the standalone containers inspected for which the overlay address ``addr`` is reserved, so that the
+        address is released if they no longer have it. The engine sends no event when a stopped container is
+        disconnected.
+        """
+        for manager in self._attachments():
+            if any(network.addr.partition("/")[0] == addr for network in manager.task.networks):
+                manager.request_inspection()
 
     async def _reconcile(self) -> None:
         """Sets up the networks of this node's tasks again. If the leader has sent the full list of this node's

@@ -189,8 +189,8 @@ class NodeMembership(Protocol):
         ...
 
     async def detach(self, place_id: str) -> None:
-        """Releases the address on an overlay network that ``attach`` has reserved under ``place_id``, when no
-        container was created for it. Does nothing if the ID is unknown, or a container has used the address.
+        """Releases the address on an overlay network that ``attach`` has reserved under ``place_id``, unless a
+        container has the address by now. Does nothing if the ID is unknown.
         """
         ...
 

@@ -447,7 +447,7 @@ class NodeService:
         return await self._current.agent.attach(options)
 
     async def detach(self, place_id: str) -> None:
-        """Releases a standalone container's address on an overlay network."""
+        """Releases an address that was reserved on an overlay network, unless a standalone container has it."""
         self._current.agent.detach(place_id)
 
     async def _leave_managers(self, membership: Membership, force: bool) -> tuple[str, bool]:

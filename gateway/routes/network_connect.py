@@ -2,9 +2,12 @@
 connect``.
 
 The engine would choose an address that may be in use on another host. So the cluster is first asked to reserve an
-address, and the engine is told to use it; the engine still owns the container. If the engine fails to create or
-connect the container, the gateway releases the reservation at once. The agent also releases a reservation for
-which no container appears soon.
+address, and the engine is told to use it; the engine still owns the container. Once the engine has answered, the
+agent keeps the reservation only while a container has the address. It also releases a reservation for which no
+container appears soon.
+
+Programs such as Watchtower and Portainer replace a container by sending back what ``inspect`` has shown for it.
+Those settings contain what this module has changed in the first request.
 """
 
 from contextlib import suppress
@@ -13,7 +16,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.network.interfaces import INTERFACE_OPTION, standalone_egress_interface
 from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
@@ -32,6 +35,9 @@ _CONNECT_API: Api = (1, 54)
 _SEVERAL_API: Api = (1, 44)
 #: The timeout for creating a container, which may include copying its image's volumes.
 CREATE_TIMEOUT_S = 120.0
+#: On a container whose own name servers were replaced by the swarm's resolver: ``RESOLVER=SERVER,SERVER``. It
+#: passes those servers on to a container that is made from this container's settings.
+_DNS_LABEL = "com.pyswarm.dns"
 
 
 async def _cluster_network_ref(backend: Backend, ref: str) -> str:
@@ -67,6 +73,21 @@ def _texts(raw: dict[str, Any], field: str) -> tuple[str, ...]:
     return tuple(value)
 
 
+def _own_nameservers(config: dict[str, Any], host: dict[str, Any]) -> tuple[str, ...]:
+    """Returns the name servers that the user chose for a container with this ``Config`` and ``HostConfig``."""
+    given = _texts(host, "Dns")
+    resolver, _, servers = str(_object(config, "Labels").get(_DNS_LABEL, "")).partition("=")
+    return tuple(servers.split(",")) if servers and resolver in given else given
+
+
+def _labels(config: dict[str, Any], options: AttachOptions, attachment: ContainerAttachment) -> dict[str, Any]:
+    """Returns the labels of a new container, with ``_DNS_LABEL`` if the container has its own name servers."""
+    labels = {key: value for key, value in _object(config, "Labels").items() if key != _DNS_LABEL}
+    if servers := [server for server in options.nameservers if server not in attachment.nameservers]:
+        labels[_DNS_LABEL] = f"{attachment.nameservers[-1]}={','.join(servers)}"
+    return labels
+
+
 def _options(
     network: str,
     settings: dict[str, Any],
@@ -87,7 +108,7 @@ def _options(
         network=network,
         addr=str(ipam.get("IPv4Address") or ""),
         names=(name.lstrip("/"), *dict.fromkeys(aliases)),
-        nameservers=_texts(host, "Dns"),
+        nameservers=_own_nameservers(config, host),
         hostname=str(config.get("Hostname") or ""),
         egress=not container_id,
         container_id=container_id,
@@ -99,9 +120,12 @@ def _with_reserved_addrs(
 ) -> dict[str, Any]:
     """Returns the endpoint config ``settings`` with the IP and MAC addresses that the cluster has reserved. A MAC
     address that the user gave, in ``settings`` or as ``mac``, takes precedence.
+
+    ``NetworkID`` is left out, because the engine would look for the cluster's ID among its own networks.
     """
     mac = settings.get("MacAddress") or mac or attachment.mac
-    return {**settings, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
+    kept = {key: value for key, value in settings.items() if key != "NetworkID"}
+    return {**kept, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
 
 
 def _egress_settings(settings: dict[str, dict[str, Any]]) -> dict[str, Any]:
@@ -126,17 +150,17 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     if not isinstance(mode, str):
         raise InvalidArgument("invalid container config: NetworkMode must be a string")
     cluster_refs: dict[str, str] = {}
-    for name in dict.fromkeys([mode, *endpoints]):
+    # As for the engine, the mode names a network of the container only if there are no endpoints.
+    for name in endpoints or [mode]:
         if name in ("", "default", *ENGINE_NETWORKS) or name.startswith("container:"):
             continue
         if known := await _cluster_network_ref(backend, name):
             cluster_refs[name] = known
     if not cluster_refs:
         return await backend.forward(request, body)
-    if (len(cluster_refs) > 1 or len(endpoints) > 1) and request[ASKED] < _SEVERAL_API:
+    if len(endpoints) > 1 and request[ASKED] < _SEVERAL_API:
         raise InvalidArgument("a container is created on one network; connect it to others with 'network connect'")
-    # The first network is that of the mode; in older versions a client may name it only as an endpoint.
-    first = mode if mode in cluster_refs or len(endpoints) > 1 else next(iter(cluster_refs))
+    first = mode if mode in endpoints else next(iter(cluster_refs))
     settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
     query = f"?{request.rel_url.raw_query_string}"
     creation = _ContainerCreation(backend, query, request[ASKED], _egress_settings(settings))
@@ -153,6 +177,7 @@ async def create_container(request: web.Request) -> web.StreamResponse:
         own = _with_reserved_addrs(settings.get(first, {}), attachment, raw.get("MacAddress"))
         host = {**host, "NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
         new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {attachment.network: own}}}
+        new["Labels"] = _labels(raw, options, attachment)
     else:
         own_endpoints = {first: settings[first]} if first in settings else {}
         new = {**raw, "NetworkingConfig": {"EndpointsConfig": own_endpoints}}
@@ -216,9 +241,10 @@ class _ContainerCreation:
         except BaseException:
             if container_id:
                 await ask(engine, "DELETE", f"/containers/{container_id}?force=1&v=1")
-            if attachment is not None:
-                await self._backend.node.detach(attachment.place_id)
             raise
+        finally:
+            if attachment is not None:
+                await _release_if_unused(self._backend, attachment)
         return created
 
 
@@ -263,9 +289,17 @@ async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict
     try:
         path = f"/networks/{attachment.network}/connect"
         await backend.engine.ask_json(engine, "POST", path, new, api=max(asked, _CONNECT_API))
-    except BaseException:
+    finally:
+        await _release_if_unused(backend, attachment)
+
+
+async def _release_if_unused(backend: Backend, attachment: ContainerAttachment) -> None:
+    """Tells the agent that the engine has answered, so that it keeps the reservation only while a container has
+    the address. The container may be removed or disconnected before the agent has first seen it.
+    """
+    # An agent that misses this call releases an unused address a little later.
+    with suppress(PyswarmError):
         await backend.node.detach(attachment.place_id)
-        raise
 
 
 async def disconnect(request: web.Request) -> web.StreamResponse:

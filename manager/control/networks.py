@@ -14,11 +14,11 @@ from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.control.services import REMOVED_TIMEOUT_S
 from pyswarm.manager.control.validate.networks import check_network
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.isolation import with_isolation
+from pyswarm.manager.resources.allocator.removed_containers import REMOVED_TIMEOUT_S
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import require_free_wireguard_port
 from pyswarm.proto.control import calls

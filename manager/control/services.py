@@ -1,10 +1,10 @@
 """Creates, changes and removes services, on the leader. The orchestrator then changes their tasks."""
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -66,7 +66,8 @@ from pyswarm.manager.control.volumes.warnings import VolumeWarnings
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.fixed_addresses import ignored_address_warnings
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
-from pyswarm.manager.resources.allocator.names import ContainerNameConflict, require_no_container
+from pyswarm.manager.resources.allocator.names import require_no_container
+from pyswarm.manager.resources.allocator.removed_containers import outlasting_removed_containers
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.domains.protection import loss_warnings
 from pyswarm.manager.resources.fileversions.leaving import leave
@@ -90,13 +91,6 @@ from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
-
-T = TypeVar("T")
-
-#: How long a service waits for a name that a standalone container has, as the user may just have removed that
-#: container.
-REMOVED_TIMEOUT_S = 1.5
-REMOVED_POLL_S = 0.25
 
 
 class StoredService(NamedTuple):
@@ -421,20 +415,6 @@ class ServiceChanges:
             return list(loss_warnings(tx.view, callers_view(tx.view), service))
 
         return await self._store.update(build, reason="service remove")
-
-
-async def outlasting_removed_containers(clock: Clock, change: Callable[[], Awaitable[T]]) -> T:
-    """Returns the result of a service's ``change``, which is retried briefly while a standalone container has one
-    of the service's names. A script may just have removed the container to replace it by the service.
-    """
-    until_s = clock.monotonic() + REMOVED_TIMEOUT_S
-    while True:
-        try:
-            return await change()
-        except ContainerNameConflict:
-            if clock.monotonic() >= until_s:
-                raise
-        await clock.sleep(REMOVED_POLL_S)
 
 
 def promote(tx: Transaction, service: Service) -> None:

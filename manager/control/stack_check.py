@@ -27,9 +27,6 @@ from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.control.services import (
-    outlasting_removed_containers,
-)
 from pyswarm.manager.control.stack_trial import TrialDeployment
 from pyswarm.manager.control.stack_uploads import StackUploads
 from pyswarm.manager.control.validate import specs
@@ -37,7 +34,8 @@ from pyswarm.manager.control.validate.networks import check_network
 from pyswarm.manager.control.validate.thread import first_failure
 from pyswarm.manager.control.volumes.existing import first_beside_compose
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
-from pyswarm.manager.resources.allocator.names import ContainerNameConflict
+from pyswarm.manager.resources.allocator.names import ContainerConflict
+from pyswarm.manager.resources.allocator.removed_containers import outlasting_removed_containers
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -178,7 +176,7 @@ class StackCheck(ControlHandlers):
             except PyswarmError as exc:
                 if exc.retryable:
                     raise  # another manager leads by now, or will
-                if keeps_containers or not isinstance(exc, ContainerNameConflict):
+                if keeps_containers or not isinstance(exc, ContainerConflict):
                     return StackRefusal(kind, name, str(exc), exc.holder)
         known = callers_view(self._store.view).services
         refused = await self._mounted.refused((spec, known.by_name(spec.name)) for spec in services)

@@ -2,8 +2,12 @@
 kept apart."""
 
 from collections.abc import Iterator
+from itertools import product
+from typing import Any
 
+import docker
 import pytest
+from lab import api
 from support.cluster import Cluster
 from support.env import wait_until
 from support.own_containers import SLEEPS, addr_of, reaches, remove_own, require_networks_apart, run, within
@@ -74,8 +78,55 @@ def test_a_users_own_container_belongs_to_a_network_until_it_is_removed(own: Clu
     assert "network open is in use by containers mine on h4, other on h2" in in_use.stderr
     lab.sh("h4", "docker", "rm", "-f", "mine")
     again = ("--name", "again", "--network", "open", "--ip", addr)
-    wait_until(lambda: "mine" not in [t["Name"] for t in places(own)], 5, "the address is given back")
     lab.sh("h1", "docker", "run", "-d", "--label", "own", *again, *SLEEPS)
+
+
+def test_a_container_is_replaced_with_the_settings_that_inspect_shows(own: Cluster) -> None:
+    """Watchtower and Portainer create the new container on any one of the old container's networks."""
+    client = docker.APIClient(base_url=f"unix://{own.lab.socket('h4')}", version="1.41")
+
+    def post(path: str, body: object = None) -> None:
+        status, answer = api.request(own.lab.socket("h4"), "POST", f"/v1.41{path}", body, 120)
+        assert status < 300, (path, answer)
+
+    def create(old: dict[str, Any], first: str) -> None:
+        networking = {"EndpointsConfig": {first: old["NetworkSettings"]["Networks"][first]}}
+        body = {**old["Config"], "HostConfig": old["HostConfig"], "NetworkingConfig": networking}
+        post("/containers/create?name=mine", body)
+
+    def as_watchtower(old: dict[str, Any], first: str) -> None:
+        client.remove_container("mine", force=True)
+        create(old, first)
+        post(f"/networks/{first}/disconnect", {"Container": "mine", "Force": True})
+        for name, settings in old["NetworkSettings"]["Networks"].items():
+            post(f"/networks/{name}/connect", {"Container": "mine", "EndpointConfig": settings})
+
+    def as_portainer(old: dict[str, Any], first: str) -> None:
+        networks = old["NetworkSettings"]["Networks"]
+        client.stop("mine", timeout=0)
+        client.rename("mine", "mine-old")
+        for settings in networks.values():
+            post(f"/networks/{settings['NetworkID']}/disconnect", {"Container": "mine-old", "Force": True})
+        create(old, first)
+        for name, settings in networks.items():
+            if name != first:
+                body = {"Container": "mine", "EndpointConfig": settings}
+                post(f"/networks/{settings['NetworkID']}/connect", body)
+        client.remove_container("mine-old")
+
+    def addresses() -> dict[str, str]:
+        return {name: addr_of(own, "h4", "mine", name) for name in NETWORKS}
+
+    run(own, "h2", "other", "open")
+    run(own, "h4", "mine", "open")
+    own.lab.sh("h4", "docker", "network", "connect", "apart", "mine")
+    before = addresses()
+    with client:
+        for replace, first in product((as_watchtower, as_portainer), (*NETWORKS, "docker_gwbridge")):
+            replace(client.inspect_container("mine"), first)
+            client.start("mine")
+            assert addresses() == before, (replace, first)
+            wait_until(lambda: reaches(own, "h4", "mine", "other"), 10, "it reaches the other container")
 
 
 @pytest.mark.long

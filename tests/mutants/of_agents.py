@@ -201,4 +201,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if False:",
         "component/agent/tasks/test_await_attach.py",
     ),
+    safeguard(
+        "new-container-loses-address",
+        "the address of a standalone container is not released because of a list from before its creation",
+        "AttachmentManager._inspect",
+        "not expects_container",
+        "not self._expects_container",
+        "component/agent/tasks/test_attachments.py",
+    ),
 )

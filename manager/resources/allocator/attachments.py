@@ -25,7 +25,7 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.manager.consensus.state.view import View
-from pyswarm.manager.resources.allocator.names import require_no_service
+from pyswarm.manager.resources.allocator.names import ContainerConflict, require_no_service
 from pyswarm.manager.resources.allocator.pool import mac_of, overflow_numbers, reserved_numbers
 from pyswarm.manager.resources.allocator.transports import require_capable
 
@@ -101,7 +101,8 @@ def _requested_address(view: View, network: Network, text: str) -> str:
     holder = view.tasks.by_address(network.id, addr) or view.services.by_address(network.id, addr)
     if holder is not None:
         name = holder.name if isinstance(holder, Task) else holder.spec.name
-        raise AlreadyExists(f"Address already in use: {text} is that of {name}")
+        error = ContainerConflict if isinstance(holder, Task) and holder.is_attachment else AlreadyExists
+        raise error(f"Address already in use: {text} is that of {name}")
     return addr
 
 

@@ -11,9 +11,9 @@ from pyswarm.common.types import Network, ServiceSpec
 from pyswarm.manager.consensus.state.view import View
 
 
-class ContainerNameConflict(AlreadyExists):
-    """Raised when a standalone container has a name that a service needs on a network. The container may have been
-    removed a moment ago.
+class ContainerConflict(AlreadyExists):
+    """Raised when a standalone container has a name that a service needs on a network, or the address that another
+    container asks for. The container may have been removed a moment ago.
     """
 
 
@@ -41,7 +41,7 @@ def require_no_service(view: View, network: Network, name: str) -> None:
 def require_no_container(
     view: View, spec: ServiceSpec, before: ServiceSpec | None = None, visible: View | None = None
 ) -> None:
-    """Raises ContainerNameConflict if a standalone container on one of the service's networks has a name by which
+    """Raises ContainerConflict if a standalone container on one of the service's networks has a name by which
     the service would be found there. ``spec`` must refer to its networks by ID. The service may keep the names
     that it had in its former spec ``before``. If ``visible`` is given, the part of the store that the calling user
     may see, the error names only a container in it.
@@ -58,12 +58,10 @@ def require_no_container(
                 network = view.networks.get(attached.network_id)
                 where = network.spec.name if network is not None else attached.network_id
                 if visible is not None and task.id not in visible.tasks:
-                    raise ContainerNameConflict(
-                        f"the name {name} is taken on network {where}: choose another name"
-                    )
+                    raise ContainerConflict(f"the name {name} is taken on network {where}: choose another name")
                 node = view.nodes.get(task.node_id)
                 host = node.description.hostname if node is not None else task.node_id
-                raise ContainerNameConflict(
+                raise ContainerConflict(
                     f"the name {name} is that of container {task.name} on {host}, on network {where}: "
                     "remove the container, or choose another name"
                 )

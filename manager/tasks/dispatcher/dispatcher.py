@@ -46,6 +46,7 @@ from pyswarm.manager.consensus.state.retries import ObjectRetries
 from pyswarm.manager.nodes.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
+from pyswarm.manager.resources.allocator.removed_containers import ADDRESS_TIMEOUT_S, outlasting_removed_containers
 from pyswarm.manager.tasks.dispatcher.conflicts import Conflicts
 from pyswarm.manager.tasks.dispatcher.liveness import (
     JITTER_S,
@@ -420,7 +421,7 @@ class Dispatcher:
 
     async def attach(self, node_id: str, session_id: str, request: AttachmentRequest) -> str:
         """Attaches a user's standalone container on the node to a network. Returns the ID of the task that
-        represents it.
+        represents it. Waits briefly if another standalone container still has the requested address.
         """
         self._require_session(node_id, session_id)
         task_id = new_id()
@@ -430,7 +431,9 @@ class Dispatcher:
                 raise PermissionDenied(f"node {node_id} is not a member of this swarm")
             tx.create(attachment(tx.view, node_id, task_id, request, tx.now))
 
-        await self._store.update(build, reason="network attach")
+        await outlasting_removed_containers(
+            self._clock, lambda: self._store.update(build, reason="network attach"), ADDRESS_TIMEOUT_S
+        )
         return task_id
 
     async def leave(self, node_id: str, updates: Sequence[pb.TaskStatusUpdate]) -> None:

@@ -296,7 +296,7 @@ async def test_a_container_on_an_attachable_network_has_its_address_from_the_clu
             "MacAddress": "02:42:0a:00:01:09",
         }
     }
-    assert swarm.rig.node.detached == []
+    assert swarm.rig.node.detached == ["place1"], "the agent need not wait for the container any longer"
 
     await asks_for_the_mac_address(swarm, config)
 
@@ -308,6 +308,39 @@ async def test_a_container_on_an_attachable_network_has_its_address_from_the_clu
         "POST", "/containers/create", {**config, "NetworkingConfig": {"EndpointsConfig": ipv6}}
     )
     assert status == 400
+
+
+async def test_a_container_can_be_made_from_the_settings_that_another_one_shows(swarm: Api) -> None:
+    engine, node = swarm.rig.engine, swarm.rig.node
+    ids = {}
+    for name in ("front", "back"):
+        body = {"Name": name, "Driver": "overlay", "Attachable": True}
+        ids[name] = (await swarm("POST", "/networks/create", body))[1]["Id"]
+
+    async def create(config: dict[str, Any]) -> Any:
+        engine.seen.clear()
+        assert (await swarm("POST", "/v1.41/containers/create", config))[0] == 201
+        return json.loads(engine.seen[0][2])
+
+    old = await create({"Image": "x", "HostConfig": {"NetworkMode": "front", "Dns": ["192.0.2.53"]}})
+    shown = {"NetworkID": ids["back"], "IPAMConfig": {"IPv4Address": "10.0.2.7"}, "Aliases": ["db"]}
+    # These programs begin with any of the container's networks, whatever its mode is.
+    new = await create({**old, "NetworkingConfig": {"EndpointsConfig": {"back": shown}}})
+    assert "NetworkID" not in new["NetworkingConfig"]["EndpointsConfig"]["back"]
+    assert [(asked.network, asked.addr, asked.nameservers) for asked in node.attached] == [
+        ("front", "", ("192.0.2.53",)),
+        ("back", "10.0.2.7", ("192.0.2.53",)),
+    ]
+    await create({**old, "NetworkingConfig": {"EndpointsConfig": {"docker_gwbridge": {}}}})
+    assert len(node.attached) == 2
+
+    connection = {"Container": "c", "EndpointConfig": shown}
+    assert (await swarm("POST", f"/networks/{ids['back']}/connect", connection))[0] == 200
+    assert json.loads(engine.seen[-1][2])["EndpointConfig"].keys() == {"IPAMConfig", "Aliases", "MacAddress"}
+    assert node.detached == ["place1", "place2", "place3"]
+
+    without_servers = await create({**old, "HostConfig": {"NetworkMode": "front"}})
+    assert (node.attached[-1].nameservers, without_servers["Labels"]) == ((), {})
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """Places on networks that agents reserve for users' own containers, with a fake engine."""
 
+import asyncio
 from pathlib import Path
 
 import msgspec
@@ -123,6 +124,48 @@ async def test_an_unused_place_on_a_network_is_given_back(tmp_path: Path) -> Non
         assert b.state(place) is S.ASSIGNED
         await b.clock.advance(UNUSED_S)
         await b.reaches(place, S.COMPLETE)
+
+
+class SlowEngine(FakeEngine):
+    """Holds back its answer about a network's containers while ``answers`` is not set."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.answers = asyncio.Event()
+        self.answers.set()
+
+    async def attached(self, network: str, addr: str) -> ContainerInfo | None:
+        found = await super().attached(network, addr)
+        await self.answers.wait()
+        return found
+
+
+async def test_a_place_stays_if_its_container_was_created_while_the_engine_was_asked(tmp_path: Path) -> None:
+    place, engine = an_attachment(), SlowEngine()
+    async with bench(tmp_path, engine, assigned=[NET, place]) as b:
+        await b.worker.attached(place.id)
+        engine.answers.clear()
+        asked = engine.count("attached")
+        b.worker.check_address(ADDR)
+        await until(lambda: engine.count("attached") > asked, "a look before the container exists")
+        make(b)
+        b.worker.detach(place.id)
+        engine.answers.set()
+        await b.reaches(place, S.RUNNING, passing=False)
+
+
+async def test_the_address_of_a_container_that_left_without_an_event_is_given_back_when_it_is_asked_for(
+    tmp_path: Path,
+) -> None:
+    place = an_attachment()
+    async with bench(tmp_path, assigned=[NET, place]) as b:
+        await b.worker.attached(place.id)
+        make(b)
+        await b.reaches(place, S.RUNNING, passing=False)
+        await b.clock.advance(1)
+        b.engine.places.clear()
+        b.worker.check_address(ADDR)
+        await b.reaches(place, S.COMPLETE, passing=False)
 
 
 async def test_a_container_is_disconnected_when_its_place_is_removed_or_its_node_leaves(

@@ -34,7 +34,7 @@ from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
-from pyswarm.manager.resources.allocator.names import ContainerNameConflict, require_no_container
+from pyswarm.manager.resources.allocator.names import ContainerConflict, require_no_container
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state"
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -101,7 +101,7 @@ def test_each_attached_container_gets_an_address_until_none_is_left(view: LiveVi
         (request_for("open", "10.9.0.3"), InvalidArgument, "keeps it for itself"),
         (request_for("open", "10.9.0.7"), InvalidArgument, "keeps it for itself"),
         (request_for("open", "printer"), InvalidArgument, "expected an IPv4 address"),
-        (request_for("open", "10.9.0.2"), AlreadyExists, "Address already in use: 10.9.0.2 is that of mine"),
+        (request_for("open", "10.9.0.2"), ContainerConflict, "Address already in use: 10.9.0.2 is that of mine"),
     ],
 )
 def test_invalid_attachments_are_refused(
@@ -117,11 +117,9 @@ def test_a_service_cannot_take_a_name_from_a_container(view: LiveView) -> None:
     mine = attachment(view, "n1", "t1", request_for("open", "", "mine", "db"), NOW)
     view.tasks.put(mine)
     for spec in (service("mine"), service("web", "db"), service("DB")):
-        with pytest.raises(ContainerNameConflict, match="is that of container mine on n1, on network open"):
+        with pytest.raises(ContainerConflict, match="is that of container mine on n1, on network open"):
             require_no_container(view, spec)
-    with pytest.raises(
-        ContainerNameConflict, match=r"^the name db is taken on network open: choose another name$"
-    ):
+    with pytest.raises(ContainerConflict, match=r"^the name db is taken on network open: choose another name$"):
         require_no_container(view, service("web", "db"), visible=LiveView())
     require_no_container(view, service("web", "db"), before=service("web", "db"))
     require_no_container(view, service("db", network="net-shut"))
