@@ -181,7 +181,7 @@ def error_response(status: int, message: str, code: str = "", causes: Sequence[E
 
 def flag(request: web.Request, name: str) -> bool:
     """Returns the boolean query parameter ``name``, parsed as Docker does. An absent parameter is false."""
-    return request.query.get(name, "").lower() not in ("", "0", "no", "false", "none")
+    return request.query.get(name, "").strip().lower() not in ("", "0", "no", "false", "none")
 
 
 def version_of(request: web.Request) -> int:

@@ -35,7 +35,8 @@ def is_blank(value: str) -> bool:
         given = json.loads(base64.urlsafe_b64decode(value)) if value else {}
     except (ValueError, RecursionError):
         return False
-    return isinstance(given, dict) and not any(given.get(name) for name in _SECRETS)
+    # The engine takes the keys in any letter case.
+    return isinstance(given, dict) and not any(text for key, text in given.items() if key.casefold() in _SECRETS)
 
 
 def registry_named(text: str) -> str:

@@ -6,7 +6,6 @@ changing its environment, must keep the build that runs.
 """
 
 import asyncio
-from typing import Any
 from weakref import WeakKeyDictionary
 
 import msgspec
@@ -17,7 +16,7 @@ from pyswarm.common.security.registry_auth import AUTH_HEADER
 from pyswarm.common.types import ServiceSpec
 from pyswarm.gateway.backend import flag
 from pyswarm.gateway.docker_json import service_views
-from pyswarm.gateway.docker_json.specs import member, service_spec
+from pyswarm.gateway.docker_json.specs import ServiceRequest, service_spec
 
 #: The image that each connection last asked a registry about.
 _looked_up: WeakKeyDictionary[asyncio.BaseTransport, str] = WeakKeyDictionary()
@@ -29,12 +28,14 @@ def note_lookup(request: web.Request, image: str) -> None:
         _looked_up[request.transport] = with_tag(image)
 
 
-def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: ServiceSpec | None) -> bool:
+def names_image(
+    request: web.Request, sent: ServiceRequest, given: ServiceSpec, present: ServiceSpec | None
+) -> bool:
     """Returns whether a service update asks for the newest build of its image. The query's ``resolveImage``
     decides if it is there. Otherwise the answer is inferred from what the client has done, such as looking the
     image up just before.
 
-    ``given`` is the spec that was parsed from the JSON ``raw``. ``present`` is the service's stored spec, and may
+    ``given`` is the spec that was made from the body ``sent``. ``present`` is the service's stored spec, and may
     be None if the client is pyswarm's own.
     """
     looked_up = _looked_up.pop(request.transport, "") if request.transport is not None else ""
@@ -43,7 +44,7 @@ def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: Ser
     if looked_up == with_tag(given.image):
         # 'docker service update --image' looks the image up first, on the same connection.
         return True
-    if not member(member(raw, "TaskTemplate"), "Runtime"):
+    if not sent.task_template.runtime:
         # Every spec that the API shows has a runtime. So this spec was built from a file, as by 'docker stack
         # deploy'.
         return True

@@ -26,7 +26,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.status import ServiceReplicas
 from pyswarm.gateway.docker_json import views
-from pyswarm.gateway.docker_json.specs import EXTRAS
+from pyswarm.gateway.docker_json.docker_fields import EXTRAS
 from pyswarm.gateway.docker_json.views import Json, extras, head, plain
 
 

@@ -6,20 +6,23 @@ from msgspec import Meta
 from msgspec.structs import asdict, replace
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
+    BindOptions,
     CASettings,
     ClusterExtras,
     ClusterSpec,
     ConfigSpec,
     Driver,
     ExternalCA,
-    FileTarget,
     HttpsSettings,
+    NetworkAttachmentConfig,
     NetworkSpec,
     NodeSpec,
     RaftSettings,
     SecretSpec,
     ServiceSpec,
+    TaskSpec,
 )
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.cluster import ALLOWED_AT_INIT, Policy
@@ -27,55 +30,61 @@ from pyswarm.common.types.large_data import LargeBackups
 from pyswarm.common.types.network import IPAMConfig
 from pyswarm.common.types.takeover import FormerSwarm
 from pyswarm.common.values import new_swarm
-from pyswarm.gateway.docker_json.fields import Harmless, convert, is_empty, not_supported
+from pyswarm.gateway.docker_json.docker_fields import EXTRAS
+from pyswarm.gateway.docker_json.fields import Body, not_supported, read
 
-#: The key for what Docker does not have, in specs of services, nodes and swarms and in task templates.
-EXTRAS = "Pyswarm"
 
-#: Fields that are not stored, each with a test of whether a value may be ignored. For all other such fields, only
-#: empty values may be.
-_SERVICE_HARMLESS: Harmless = {
-    # Only Windows has other values.
-    "TaskTemplate.ContainerSpec.Isolation": lambda v: v in ("", "default"),
-    # Even an empty object makes the config a credential spec for Windows.
-    "TaskTemplate.ContainerSpec.Configs.Runtime": lambda _v: False,
-    # These fields show which version the tasks have, which only the cluster decides.
-    "TaskTemplate.ContainerSpec.Secrets.Pyswarm": lambda _v: True,
-    "TaskTemplate.ContainerSpec.Configs.Pyswarm": lambda _v: True,
-}
+class ServiceRequest(ServiceSpec, frozen=True):
+    """The body of a request to create or update a service."""
+
+    #: Old clients send a service's networks here, and not in its task template.
+    networks: tuple[NetworkAttachmentConfig, ...] = ()
+
+
+def read_service(raw: Any) -> Body[ServiceRequest]:
+    """Reads the JSON of a service spec. Raises InvalidArgument for what is invalid or not supported."""
+    return read(raw, ServiceRequest, "service spec")
 
 
 def service_spec(raw: Any, present: ServiceSpec | None = None) -> ServiceSpec:
-    """Parses a service spec from Docker's JSON, in which absent fields have Docker's meaning. Raises
-    InvalidArgument for what is invalid or not supported.
+    """Parses a service spec from Docker's JSON, as ``read_service`` and ``to_service_spec`` do together."""
+    return to_service_spec(read_service(raw), present)
+
+
+def to_service_spec(sent: Body[ServiceRequest], present: ServiceSpec | None = None) -> ServiceSpec:
+    """Returns the spec that a request describes. Raises InvalidArgument for a runtime that is not supported.
 
     The key ``Pyswarm`` holds the options that Docker does not have, and Docker's clients drop it when they send a
     spec back. So where that key is absent, its value is kept from ``present``, the stored spec.
     """
-    if not isinstance(raw, dict):
-        raise InvalidArgument("invalid service spec: it must be an object")
-    raw = _networks_in_template(raw)
-    for name, value in list(raw.items()):
-        if name.lower() in ("updateconfig", "rollbackconfig") and isinstance(value, dict):
-            raw = {**raw, name: _update_config(value)}
-    template = raw.get("TaskTemplate")
-    if isinstance(template, dict) and isinstance(template.get("RestartPolicy"), dict):
-        policy = {k: v for k, v in template["RestartPolicy"].items() if not (k == "Condition" and v == "")}
-        raw = {**raw, "TaskTemplate": {**template, "RestartPolicy": policy}}
-    if isinstance(raw.get("EndpointSpec"), dict):
-        raw = {**raw, "EndpointSpec": _ports_with_defaults(raw["EndpointSpec"])}
-    spec = convert(raw, ServiceSpec, "service spec", _SERVICE_HARMLESS)
-    if spec.task_template.runtime == "container":
-        # Clients are shown this value, and send it back.
-        spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
-    elif spec.task_template.runtime:
-        raise not_supported(f"Runtime {spec.task_template.runtime}")
-    if present is not None and not has_key(raw, EXTRAS):
-        spec = replace(spec, pyswarm=present.pyswarm)
-    if present is not None and not has_key(member(raw, "TaskTemplate"), EXTRAS):
-        options = present.task_template.pyswarm
-        spec = replace(spec, task_template=replace(spec.task_template, pyswarm=options))
-    return with_owners(spec)
+    fields, template = asdict(sent.value), sent.value.task_template
+    # Clients are shown the runtime "container", and send it back.
+    if template.runtime not in ("", "container"):
+        raise not_supported(f"Runtime {excerpt(template.runtime)}")
+    # An old client is shown the networks in both places, and sends both back.
+    networks = fields.pop("networks")
+    template = replace(_without_ineffective(template), runtime="", networks=template.networks or networks)
+    if present is not None and not sent.has(EXTRAS):
+        fields["pyswarm"] = present.pyswarm
+    if present is not None and not sent.has("TaskTemplate", EXTRAS):
+        template = replace(template, pyswarm=present.task_template.pyswarm)
+    return ServiceSpec(**{**fields, "task_template": template})
+
+
+def _without_ineffective(template: TaskSpec) -> TaskSpec:
+    """Returns the task template without the values that Docker Swarm does not pass on to a container: a negative
+    limit of processes, and empty bind options of a mount of another type.
+    """
+    container, resources = template.container_spec, template.resources
+    mounts = tuple(
+        replace(mount, bind_options=None)
+        if mount.type != "bind" and mount.bind_options == BindOptions()
+        else mount
+        for mount in container.mounts
+    )
+    if resources.limits.pids < 0:
+        resources = replace(resources, limits=replace(resources.limits, pids=0))
+    return replace(template, container_spec=replace(container, mounts=mounts), resources=resources)
 
 
 def has_key(raw: Any, name: str) -> bool:
@@ -83,11 +92,11 @@ def has_key(raw: Any, name: str) -> bool:
     return isinstance(raw, dict) and any(key.lower() == name.lower() for key in raw)
 
 
-def needs_present(raw: Any) -> bool:
-    """Returns whether a service spec in JSON, or its task template, lacks the key ``Pyswarm``, which holds the
+def needs_present(sent: Body[ServiceRequest]) -> bool:
+    """Returns whether a request's service spec, or its task template, lacks the key ``Pyswarm``, which holds the
     options that Docker does not have. The service's stored spec is then needed to keep those options.
     """
-    return not has_key(raw, EXTRAS) or not has_key(member(raw, "TaskTemplate"), EXTRAS)
+    return not sent.has(EXTRAS) or not sent.has("TaskTemplate", EXTRAS)
 
 
 def member(raw: Any, name: str) -> Any:
@@ -104,73 +113,16 @@ def member(raw: Any, name: str) -> Any:
     return None
 
 
-def with_owners(spec: ServiceSpec) -> ServiceSpec:
-    """Returns the spec with an empty UID or GID of each secret's and config's file replaced by 0, for root."""
-    container = spec.task_template.container_spec
-    if not container.secrets and not container.configs:
-        return spec
-    container = replace(
-        container,
-        secrets=tuple(replace(ref, file=_with_default_owner(ref.file)) for ref in container.secrets),
-        configs=tuple(replace(ref, file=_with_default_owner(ref.file)) for ref in container.configs),
-    )
-    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
-
-
-def _with_default_owner(file: FileTarget) -> FileTarget:
-    return replace(file, uid=file.uid or "0", gid=file.gid or "0")
-
-
 def secret_spec(raw: Any) -> SecretSpec:
     """Parses the spec of a secret from Docker's JSON, in which the content is in base64."""
-    spec = convert(raw, SecretSpec, "secret spec")
+    spec = read(raw, SecretSpec, "secret spec").value
     return replace(spec, templating=_driver_or_none(spec.templating))
 
 
 def config_spec(raw: Any) -> ConfigSpec:
     """Parses the spec of a config from Docker's JSON."""
-    spec = convert(raw, ConfigSpec, "config spec")
+    spec = read(raw, ConfigSpec, "config spec").value
     return replace(spec, templating=_driver_or_none(spec.templating))
-
-
-def _ports_with_defaults(endpoint: dict[str, Any]) -> dict[str, Any]:
-    """Returns an endpoint spec's JSON without the empty ``Protocol`` and ``PublishMode`` fields of its ports, so
-    that their defaults apply.
-    """
-    ports = endpoint.get("Ports")
-    if not isinstance(ports, list):
-        return endpoint
-    return {**endpoint, "Ports": [_port_with_defaults(port) for port in ports]}
-
-
-def _port_with_defaults(port: Any) -> Any:
-    """Returns a port's JSON without an empty ``Protocol`` or ``PublishMode``, so that their defaults apply."""
-    if not isinstance(port, dict):
-        return port
-    return {key: value for key, value in port.items() if not (key in ("Protocol", "PublishMode") and value == "")}
-
-
-def _networks_in_template(raw: dict[str, Any]) -> dict[str, Any]:
-    """Returns a service spec's JSON with its top-level ``Networks``, which old clients send, moved into the task
-    template.
-    """
-    networks = raw.get("Networks")
-    template = raw.get("TaskTemplate") or {}
-    if not networks or not isinstance(template, dict):
-        return raw
-    rest = {k: v for k, v in raw.items() if k != "Networks"}
-    # Such a client is shown the networks in both places, and sends both back.
-    return {**rest, "TaskTemplate": {**template, "Networks": template.get("Networks") or networks}}
-
-
-def _update_config(raw: dict[str, Any]) -> dict[str, Any]:
-    """Returns the JSON of an update or rollback config without its empty fields, so that their defaults apply.
-
-    In Docker's JSON, an absent field is zero, and zero means the default. The exception is ``Parallelism``, which
-    is always kept, because zero means all tasks at once.
-    """
-    filled = {"Parallelism": 0, **raw}
-    return {k: v for k, v in filled.items() if k == "Parallelism" or not is_empty(v)}
 
 
 class _IPAM(Object, frozen=True):
@@ -192,15 +144,18 @@ class NetworkRequest(Object, frozen=True):
     labels: dict[str, str] = {}
 
 
-_NETWORK_HARMLESS: Harmless = {
-    "CheckDuplicate": lambda _v: True,  # names are unique in a cluster anyway
-    "EnableIPv4": lambda v: v is True,
-}
+def read_network(raw: Any) -> Body[NetworkRequest]:
+    """Reads the JSON of a request to create a cluster network."""
+    return read(raw, NetworkRequest, "network")
 
 
 def network_spec(raw: Any) -> NetworkSpec:
     """Parses the spec of a cluster network from the body of ``POST /networks/create``."""
-    request = convert(raw, NetworkRequest, "network", _NETWORK_HARMLESS)
+    return to_network_spec(read_network(raw).value)
+
+
+def to_network_spec(request: NetworkRequest) -> NetworkSpec:
+    """Returns the spec that a request describes. Raises InvalidArgument for an IPAM driver."""
     if request.ipam.driver not in ("", "default"):
         raise not_supported(f"IPAM driver {request.ipam.driver}")
     return NetworkSpec(
@@ -221,13 +176,13 @@ def node_spec(raw: Any, present: NodeSpec | None = None) -> NodeSpec:
     If the JSON has no key ``Pyswarm``, which holds the fields that Docker does not have, their values are kept
     from ``present``, the stored spec.
     """
-    spec = convert(raw, NodeSpec, "node spec")
-    if present is not None and not has_key(raw, EXTRAS):
-        spec = replace(spec, pyswarm=present.pyswarm)
+    sent = read(raw, NodeSpec, "node spec")
     for name in ("Role", "Availability"):
-        if not (isinstance(raw, dict) and raw.get(name)):
+        if not sent.json.get(name):
             raise InvalidArgument(f"invalid node spec: {name} is missing")
-    return spec
+    if present is None or sent.has(EXTRAS):
+        return sent.value
+    return replace(sent.value, pyswarm=present.pyswarm)
 
 
 class _Orchestration(Object, frozen=True):
@@ -296,17 +251,17 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     most also if they are zero. pyswarm's own settings, under the key ``Pyswarm``, keep their values in ``present``
     if they are absent. The exception is an empty ``Pyswarm``, which resets the policy of what services may use.
     """
-    given = convert(raw, SwarmSpec, "swarm spec")
-    spec = to_cluster_spec(given)
+    sent = read(raw, SwarmSpec, "swarm spec")
+    spec = to_cluster_spec(sent.value)
     if present is None:
         return spec
-    extras = given.pyswarm
+    extras = sent.value.pyswarm
     # An empty ``Pyswarm`` resets the policy.
     every_s, trash_s = extras.volume_backup_every_s, extras.volume_trash_s
     others = (extras.encrypted, extras.https, every_s, extras.ipv6_ports, trash_s, extras.drill_every_s)
     check_s, large = extras.image_check_every_s, (extras.large_backups, extras.large_data_bytes)
     sets_others = any(value is not None for value in (*others, *large, check_s, extras.saved_logs_s))
-    sets_policy = has_key(member(raw, EXTRAS), "Policy") or (has_key(raw, EXTRAS) and not sets_others)
+    sets_policy = sent.has(EXTRAS, "Policy") or (sent.has(EXTRAS) and not sets_others)
     return replace(
         spec,
         encrypted=present.encrypted if extras.encrypted is None else extras.encrypted,
@@ -388,7 +343,7 @@ def new_root(raw: Any) -> tuple[bytes, bytes]:
     """Returns the root certificate to which a swarm spec in JSON asks to rotate, and its key. Both are empty if
     the spec has none.
     """
-    config = convert(raw, SwarmSpec, "swarm spec").ca_config
+    config = read(raw, SwarmSpec, "swarm spec").value.ca_config
     return config.signing_ca_cert.encode(), config.signing_ca_key.encode()
 
 

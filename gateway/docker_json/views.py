@@ -39,7 +39,7 @@ from pyswarm.common.types.copies import DEFAULT_TRASH_S
 from pyswarm.common.types.large_data import LARGE_DATA_BYTES, LargeBackups
 from pyswarm.common.types.network import IPAMConfig
 from pyswarm.common.types.saved_logs import DEFAULT_SAVED_LOGS_S
-from pyswarm.gateway.docker_json.specs import EXTRAS
+from pyswarm.gateway.docker_json.docker_fields import EXTRAS
 
 Json = dict[str, Any]
 VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"

@@ -92,11 +92,15 @@ async def cluster_remove(request: web.Request) -> web.Response:
     return json_response({"Warnings": warnings}) if flag(request, "warnings") else web.Response(status=204)
 
 
+class _Removal(msgspec.Struct, rename="pascal"):
+    """The optional body of a removal."""
+
+    must_keep: list[str] = []
+
+
 async def _must_keep(request: web.Request) -> list[str]:
     """Returns the volumes that the optional body of a removal names, which stay unless the trash keeps them."""
-    body = await request.read()
-    asked = convert(decode_json(body) or {}, dict[str, list[str]], "the request") if body else {}
-    return asked.get("MustKeep", [])
+    return convert(decode_json(await request.read()), _Removal, "the request").must_keep
 
 
 async def cluster_update(request: web.Request) -> web.Response:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import quote
 
+import msgspec
 from aiohttp import web
 
 from pyswarm.common.command_lines import quoted_command
@@ -26,7 +27,6 @@ from pyswarm.gateway.auth.rights import may_use_engine
 from pyswarm.gateway.backend import ASKED, BACKEND, Route, json_response
 from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, locate
 from pyswarm.gateway.docker_json.container_networks import with_cluster_ids, with_engine_ids
-from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.gateway.users import user_containers
 from pyswarm.proto.control import calls
@@ -126,7 +126,7 @@ async def create_exec(request: web.Request) -> web.StreamResponse:
     path = f"/containers/{location.container}/exec"
     try:
         created = await backend.engine.ask_json(
-            location.engine, "POST", path, decode_json(body), api=request[ASKED], timeout_s=EXEC_CREATE_TIMEOUT_S
+            location.engine, "POST", path, msgspec.Raw(body), api=request[ASKED], timeout_s=EXEC_CREATE_TIMEOUT_S
         )
     except Unavailable as exc:
         raise Unavailable(f"the engine that has container {ref} does not answer") from exc

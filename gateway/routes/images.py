@@ -14,8 +14,8 @@ from pyswarm.common.types import ImageArrival, ImageFilter, ImageInfo
 from pyswarm.common.types.base import Object
 from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response
 from pyswarm.gateway.docker_json import filters
+from pyswarm.gateway.docker_json.docker_fields import EXTRAS
 from pyswarm.gateway.docker_json.fields import convert, decode_json
-from pyswarm.gateway.docker_json.specs import EXTRAS
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.base_client import filter_values
 from pyswarm.proto.v1 import control_pb2 as pb

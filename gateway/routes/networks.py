@@ -29,13 +29,13 @@ from pyswarm.common.errors import (
     Unavailable,
 )
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, Node, Task
+from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, Node, Object, Task
 from pyswarm.gateway.auth.rights import USER, may_use_engine
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters, views
-from pyswarm.gateway.docker_json.fields import decode_json, not_supported
+from pyswarm.gateway.docker_json.fields import UnknownKeys, decode_json, not_supported, read
 from pyswarm.gateway.docker_json.network_inspect import address_status, network_services
-from pyswarm.gateway.docker_json.specs import network_spec
+from pyswarm.gateway.docker_json.specs import read_network, to_network_spec
 from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
 from pyswarm.proto.control import calls
 from pyswarm.proto.control.client import ControlClient
@@ -44,6 +44,14 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _SHORT_ID_CHARS = 12
 #: The first version of Docker's API that reports how many addresses of a network are in use.
 _STATUS_API = (1, 52)
+
+
+class _NetworkKind(Object, frozen=True):
+    """The fields of a request to create a network that decide whether the cluster or the engine creates it."""
+
+    name: str = ""
+    driver: str = ""
+    scope: str = ""
 
 
 def cluster_id_of_bridge(local: Iterable[dict[str, Any]], ref: str) -> str:
@@ -115,9 +123,8 @@ async def create(request: web.Request) -> web.StreamResponse:
     backend = request.app[BACKEND]
     body = await request.read()
     raw = decode_json(body)
-    if not isinstance(raw, dict):
-        raise InvalidArgument("invalid network: it must be an object")
-    driver, scope, name = raw.get("Driver") or "bridge", raw.get("Scope") or "", raw.get("Name") or ""
+    kind = read(raw, _NetworkKind, "network request", UnknownKeys.KEPT).value
+    driver, scope, name = kind.driver or "bridge", kind.scope, kind.name
     if driver != "overlay":
         if scope == "swarm":
             raise not_supported(f"a network of scope swarm with driver {driver}")
@@ -129,11 +136,12 @@ async def create(request: web.Request) -> web.StreamResponse:
     if name in ENGINE_NETWORKS:
         raise PermissionDenied(f"operation is not permitted on predefined {name} network")
     control = await backend.control()
-    spec = network_spec(raw)
+    sent = read_network(raw)
+    spec = to_network_spec(sent.value)
     if await conflicts_with_engine_network(backend, spec):
         raise name_taken_error(name)
     network = await control.fetch(calls.CREATE_NETWORK, pb.CreateRequest(spec=encode_spec(spec)))
-    return json_response({"Id": network.id, "Warning": ""}, 201)
+    return json_response({"Id": network.id, "Warning": "; ".join(sent.warnings)}, 201)
 
 
 def name_taken_error(name: str) -> AlreadyExists:

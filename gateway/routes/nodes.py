@@ -7,7 +7,7 @@ from pyswarm.gateway.backend import BACKEND, Route, flag, json_response, version
 from pyswarm.gateway.docker_json import filters, views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
 from pyswarm.gateway.docker_json.fields import decode_json
-from pyswarm.gateway.docker_json.specs import EXTRAS, has_key, node_spec
+from pyswarm.gateway.docker_json.specs import node_spec
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -33,9 +33,8 @@ async def update(request: web.Request) -> web.Response:
     """Changes a node's spec, such as its availability, labels or role."""
     control = await request.app[BACKEND].control()
     ref, version = request.match_info["ref"], version_of(request)
-    raw = decode_json(await request.read())
-    present = None if has_key(raw, EXTRAS) else (await control.get_node(ref)).spec
-    asked = pb.UpdateRequest(ref=ref, version=version, spec=encode_spec(node_spec(raw, present)))
+    spec = node_spec(decode_json(await request.read()), (await control.get_node(ref)).spec)
+    asked = pb.UpdateRequest(ref=ref, version=version, spec=encode_spec(spec))
     await control.call(calls.UPDATE_NODE, asked)
     return web.Response()
 

@@ -25,7 +25,7 @@ _FIRST_BACKUP = ProjectBackupRequest(is_first=True, max_pause_s=10.0)
 
 
 async def _options(request: web.Request, of: type[T]) -> T:
-    return convert(decode_json(await request.read() or b"{}"), of, "the request")
+    return convert(decode_json(await request.read()), of, "the request")
 
 
 async def _answer(

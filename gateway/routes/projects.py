@@ -51,7 +51,7 @@ async def unlock(request: web.Request) -> web.Response:
     keys of the notices that the command has printed (``ShownNotices``), which later holders of the lock get.
     """
     name, token = _name_and_token(request)
-    shown = convert(decode_json(await request.read() or b"{}"), _LockRelease, "lock").shown_notices
+    shown = convert(decode_json(await request.read()), _LockRelease, "lock").shown_notices
     control = await request.app[BACKEND].control()
     await control.call(calls.UNLOCK_PROJECT, pb.LockProjectRequest(name=name, token=token, shown_notices=shown))
     return web.Response(status=204)

@@ -16,10 +16,11 @@ from pyswarm.gateway.backend import ASKED, BACKEND, Route, flag, json_response, 
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.gateway.docker_json.bridge_ids import on_engine_networks
+from pyswarm.gateway.docker_json.docker_fields import EXTRAS
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.image_requests import names_image
 from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api, with_fixed_addresses
-from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
+from pyswarm.gateway.docker_json.specs import needs_present, read_service, to_service_spec
 from pyswarm.gateway.docker_json.task_cache import TaskCache
 from pyswarm.gateway.docker_json.views import Json
 from pyswarm.proto.control import calls
@@ -103,8 +104,8 @@ async def create(request: web.Request) -> web.Response:
     """Creates a service."""
     backend = request.app[BACKEND]
     control = await backend.control()
-    given = service_spec(decode_json(await request.read()))
-    warnings: list[str] = []
+    sent = read_service(decode_json(await request.read()))
+    given, warnings = to_service_spec(sent), list(sent.warnings)
 
     async def store(spec: ServiceSpec) -> Service:
         asked = pb.CreateRequest(spec=encode_spec(spec), registry_auth=request.headers.get(AUTH_HEADER, ""))
@@ -140,22 +141,23 @@ async def update(request: web.Request) -> web.Response:
     if auth_from not in ("", "spec", "previous-spec"):
         raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
     version = version_of(request)
-    ref, raw = request.match_info["ref"], decode_json(await request.read())
+    ref, sent = request.match_info["ref"], read_service(decode_json(await request.read()))
     # pyswarm's client sends this parameter with an update that may remove an option.
     knows_all_fields = "resolveImage" in request.query
-    present = await control.get_service(ref) if rollback or not knows_all_fields or needs_present(raw) else None
-    warnings: list[str] = []
+    present = await control.get_service(ref) if rollback or not knows_all_fields or needs_present(sent) else None
+    warnings = list(sent.warnings)
     if present is None or rollback or knows_all_fields:
-        given = service_spec(raw, present.spec if present is not None else None)
+        given = to_service_spec(sent, present.spec if present is not None else None)
     else:
         client_api = known_api(request.headers.get("User-Agent", ""), request[ASKED])
-        given, warnings = completed_spec(raw, present.spec, client_api)
+        given, about_kept = completed_spec(sent.json, present.spec, client_api)
+        warnings += about_kept
         if present.endpoint.fixed_addresses:
-            given = with_fixed_addresses(given, raw, present.spec, await control.list_networks())
+            given = with_fixed_addresses(given, sent.json, present.spec, await control.list_networks())
     if rollback and present is not None and present.previous_spec is None:
         raise FailedPrecondition(f"service {present.spec.name} does not have a previous spec")
     resolve_image = not rollback and names_image(
-        request, raw, given, present.spec if present is not None else None
+        request, sent.value, given, present.spec if present is not None else None
     )
 
     async def store(spec: ServiceSpec) -> Service:

@@ -3,7 +3,7 @@ one.
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Annotated, Any
 
 import msgspec
@@ -15,8 +15,15 @@ from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.hosts import HostsQuery, PathsRecord
 from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
-from pyswarm.gateway.docker_json.fields import convert, decode_json
-from pyswarm.gateway.docker_json.specs import config_spec, needs_present, network_spec, secret_spec, service_spec
+from pyswarm.gateway.docker_json.fields import UnknownKeys, convert, decode_json, read
+from pyswarm.gateway.docker_json.specs import (
+    config_spec,
+    needs_present,
+    network_spec,
+    read_service,
+    secret_spec,
+    to_service_spec,
+)
 from pyswarm.gateway.routes.networks import conflicts_with_engine_network, name_taken_error
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -43,7 +50,7 @@ class _VolumeUpdate(msgspec.Struct, rename="pascal"):
 
 
 class _Batch(msgspec.Struct, rename="pascal"):
-    """The fields of a check's or a batch's body other than its lists of specs."""
+    """The body of a check or of a batch. The specs are still JSON, so that a refusal can name its spec."""
 
     upload: str = ""
     position: Annotated[int, msgspec.Meta(ge=0, le=_MAX_BATCHES)] = 0
@@ -51,6 +58,26 @@ class _Batch(msgspec.Struct, rename="pascal"):
     keeps_containers: bool = False
     volumes: tuple[_VolumeUpdate, ...] = ()
     adoptions: tuple[_VolumeUpdate, ...] = ()
+    paths: tuple[Any, ...] = ()
+    secrets: tuple[Any, ...] = ()
+    configs: tuple[Any, ...] = ()
+    networks: tuple[Any, ...] = ()
+    services: tuple[Any, ...] = ()
+    removed: tuple[str, ...] = ()
+
+
+class _Comparison(msgspec.Struct, rename="pascal"):
+    """The body of a comparison: the JSON of the specs of secrets and configs, and the names of services."""
+
+    secrets: tuple[Any, ...] = ()
+    configs: tuple[Any, ...] = ()
+    services: tuple[str, ...] = ()
+
+
+class _Named(msgspec.Struct, rename="pascal"):
+    """The name in any spec."""
+
+    name: str = ""
 
 
 async def check(request: web.Request) -> web.Response:
@@ -60,13 +87,13 @@ async def check(request: web.Request) -> web.Response:
     The body has the stack's parts, or names the ``Upload`` whose ``Batches`` have them. ``Removed`` has the names
     of the services that will be removed first.
     """
-    backend, raw = request.app[BACKEND], decode_json(await request.read())
-    control, about = await backend.control(), _batch_in(raw)
+    backend, about = request.app[BACKEND], await _batch_in(request)
+    control = await backend.control()
     try:
-        asked = await _parts_in(backend, raw, about)
+        asked = await _parts_in(backend, about)
     except _PartRefused as exc:
         return json_response(exc.answer)
-    asked.removed.extend(str(name) for name in _listed(raw, "Removed"))
+    asked.removed.extend(about.removed)
     asked.upload, asked.batches = about.upload, about.batches
     asked.keeps_containers = about.keeps_containers
     # A leader of the previous release would otherwise ignore the secrets and configs.
@@ -82,10 +109,10 @@ async def stage(request: web.Request) -> web.Response:
     """Hands the leader some parts of a stack that is too large for one request, as the batch at ``Position`` of an
     ``Upload``. Answers as ``check`` does, but finds only the parts that cannot be read.
     """
-    backend, raw = request.app[BACKEND], decode_json(await request.read())
-    control, about = await backend.control(), _batch_in(raw)
+    backend, about = request.app[BACKEND], await _batch_in(request)
+    control = await backend.control()
     try:
-        batch = await _parts_in(backend, raw, about)
+        batch = await _parts_in(backend, about)
     except _PartRefused as exc:
         return json_response(exc.answer)
     await control.call(
@@ -94,38 +121,37 @@ async def stage(request: web.Request) -> web.Response:
     return json_response({})
 
 
-def _batch_in(raw: Any) -> _Batch:
-    try:
-        return msgspec.convert(raw, _Batch)
-    except msgspec.ValidationError as exc:
-        raise InvalidArgument(f"invalid stack: {exc}") from exc
+async def _batch_in(request: web.Request) -> _Batch:
+    # Clients also send fields for the gateways of other releases.
+    return read(decode_json(await request.read()), _Batch, "stack", UnknownKeys.KEPT).value
 
 
-async def _parts_in(backend: Backend, raw: Any, about: _Batch) -> pb.CheckStackRequest:
+async def _parts_in(backend: Backend, about: _Batch) -> pb.CheckStackRequest:
     """Returns the parts of a stack in a body. Raises ``_PartRefused``."""
     parts = pb.CheckStackRequest()
     for update in about.volumes:
         parts.volumes.add(ref=on_host(update.node_id, update.name), settings=update.settings)
     for update in about.adoptions:
         parts.adoptions.add(ref=on_host(update.node_id, update.name), settings=update.settings)
-    for given in _listed(raw, "Paths"):
+    for given in about.paths:
         parts.paths.add(record=msgspec.msgpack.encode(convert(given, PathsRecord, "the paths")))
-    for given in _listed(raw, "Secrets"):
+    for given in about.secrets:
         with _reading("secret", given):
             parts.secrets.append(encode_spec(secret_spec(given)))
-    for given in _listed(raw, "Configs"):
+    for given in about.configs:
         with _reading("config", given):
             parts.configs.append(encode_spec(config_spec(given)))
-    for given in _listed(raw, "Networks"):
+    for given in about.networks:
         with _reading("network", given):
             network = network_spec(given)
             if await conflicts_with_engine_network(backend, network):
                 raise name_taken_error(network.name)
             parts.networks.append(encode_spec(network))
-    for given in _listed(raw, "Services"):
+    for given in about.services:
         with _reading("service", given):
-            present = await _stored_spec(backend, given) if needs_present(given) else None
-            parts.services.append(encode_spec(service_spec(given, present)))
+            sent = read_service(given)
+            present = await _stored_spec(backend, sent.value.name) if needs_present(sent) else None
+            parts.services.append(encode_spec(to_service_spec(sent, present)))
     return parts
 
 
@@ -135,22 +161,15 @@ async def compare(request: web.Request) -> web.Response:
 
     The body has the specs of the secrets and configs, and the names of the services.
     """
-    raw = decode_json(await request.read())
+    about = convert(decode_json(await request.read()), _Comparison, "stack")
     control = await request.app[BACKEND].control()
     asked = pb.CompareStackRequest(
-        secrets=[encode_spec(secret_spec(given)) for given in _listed(raw, "Secrets")],
-        configs=[encode_spec(config_spec(given)) for given in _listed(raw, "Configs")],
-        services=[str(name) for name in _listed(raw, "Services")],
+        secrets=[encode_spec(secret_spec(given)) for given in about.secrets],
+        configs=[encode_spec(config_spec(given)) for given in about.configs],
+        services=about.services,
     )
     found = await control.call(calls.COMPARE_STACK, asked)
     return json_response({"Secrets": [*found.secrets], "Configs": [*found.configs], "Services": [*found.services]})
-
-
-def _listed(raw: Any, name: str) -> list[Any]:
-    found = raw.get(name) if isinstance(raw, dict) else None
-    if not isinstance(found, list | None):
-        raise InvalidArgument(f"invalid stack: {name} must be a list")
-    return found or []
 
 
 @contextmanager
@@ -163,15 +182,14 @@ def _reading(kind: str, given: Any) -> Iterator[None]:
     except PyswarmError as exc:
         if exc.retryable or not 400 <= exc.http_status < 500:
             raise
-        name = str(given.get("Name", "")) if isinstance(given, dict) else ""
+        name = ""
+        with suppress(InvalidArgument):
+            name = read(given, _Named, "spec").value.name
         raise _PartRefused(kind, name, str(exc)) from exc
 
 
-async def _stored_spec(backend: Backend, given: Any) -> ServiceSpec | None:
-    """Returns the stored spec of the service that has the ``Name`` in the JSON ``given``, or None if there is no
-    such service.
-    """
-    name = str(given.get("Name", "")) if isinstance(given, dict) else ""
+async def _stored_spec(backend: Backend, name: str) -> ServiceSpec | None:
+    """Returns the stored spec of the service with this name, or None if there is no such service."""
     try:
         found = await (await backend.control()).get_service(name)
     except NotFound:

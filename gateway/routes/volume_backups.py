@@ -83,7 +83,7 @@ async def restore(request: web.Request) -> web.Response:
         name=request.match_info["name"],
         backup=request.query.get("backup", ""),
         node=request.query.get("node", ""),
-        settings=convert(decode_json(await request.read() or b"{}"), dict[str, str], "the volume's settings"),
+        settings=convert(decode_json(await request.read()), dict[str, str], "the volume's settings"),
         labels=convert(decode_json(request.query.get("labels", "{}").encode()), dict[str, str], "labels"),
         replace=flag(request, "replace"),
     )

@@ -23,12 +23,12 @@ from aiohttp import web
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotAManager, NotFound, Unavailable
 from pyswarm.common.services.volume_removal import passes_prune_filters
-from pyswarm.common.types import VolumeInfo, VolumePrune
+from pyswarm.common.types import Object, VolumeInfo, VolumePrune
 from pyswarm.common.types.volume import ANONYMOUS_LABEL
 from pyswarm.common.volumes.names import RESERVED_FOR_TRASH, TRASH_VOLUME, is_path
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
-from pyswarm.gateway.docker_json.fields import decode_json, is_empty, not_supported
+from pyswarm.gateway.docker_json.fields import UnknownKeys, decode_json, not_supported, read
 from pyswarm.gateway.docker_json.volumes import prune_report, volume_json
 from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.proto.control.client import ControlClient
@@ -114,16 +114,18 @@ def _is_named(name: str, patterns: Sequence[str]) -> bool:
     return not patterns
 
 
+class _NewVolume(Object, frozen=True):
+    """The field of a request to create a volume that the gateway checks."""
+
+    name: str = ""
+
+
 async def create(request: web.Request) -> web.StreamResponse:
     """Forwards the creation of a volume to this host's engine. Refuses a ``ClusterVolumeSpec``, which the engine
     would ignore or need Docker's own swarm for, and the name of the trash's volume.
     """
     body = await request.read()
-    raw = decode_json(body)
-    if isinstance(raw, dict) and not is_empty(raw.get("ClusterVolumeSpec")):
-        raise not_supported("ClusterVolumeSpec")
-    # The engine ignores the case of a field's name.
-    if isinstance(raw, dict) and any(key.lower() == "name" and raw[key] == TRASH_VOLUME for key in raw):
+    if read(decode_json(body), _NewVolume, "volume", UnknownKeys.KEPT).value.name == TRASH_VOLUME:
         raise InvalidArgument(RESERVED_FOR_TRASH)
     return await request.app[BACKEND].forward(request, body)
 

@@ -21,7 +21,7 @@ from pyswarm.gateway.auth.revocation import lost_rights
 from pyswarm.gateway.auth.rights import USER, RoleRefused
 from pyswarm.gateway.backend import ASKED, BACKEND, json_response
 from pyswarm.gateway.container_location import EXEC_CREATE_TIMEOUT_S, container_of, engine_of, task_of
-from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.docker_json.fields import decode_json, read
 from pyswarm.gateway.users.refusals import audit_refusal
 
 #: How many exec instances of each user are remembered; the oldest are forgotten first.
@@ -91,8 +91,7 @@ async def create_exec(request: web.Request) -> web.Response:
     instance is refused.
     """
     backend, user = request.app[BACKEND], request[USER]
-    # docker-py repeats the container in the body.
-    config = convert(decode_json(await request.read()), _ExecConfig, "exec", {"Container": lambda _: True})
+    config = read(decode_json(await request.read()), _ExecConfig, "exec").value
     if config.privileged:
         raise RoleRefused(f"user {user.name} has the role {user.role}, and exec --privileged needs the role admin")
     task = await visible_task(request)

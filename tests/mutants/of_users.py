@@ -17,6 +17,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_WHO}::test_a_request_whose_sender_is_unknown_gets_no_rights",
     ),
     safeguard(
+        "respelled-keys-unread",
+        "the checks of a user's rights see a key in every spelling that the engine takes",
+        "_folded",
+        '.replace("\\u017f", "s")',
+        "",
+        "component/manager/access/users/test_respelled_requests.py",
+    ),
+    safeguard(
         "external-config-shown",
         "a limited user does not read a config that an admin has given to the user's service",
         "as_seen_by",

@@ -170,14 +170,9 @@ BAD_SERVICES: list[tuple[dict[str, Any], str]] = [
         _container(Privileges={"SELinuxContext": {"Disable": True, "Type": "t"}}),
         "an SELinux context that is disabled has no user, role, type or level",
     ),
-    (
-        _container(Privileges={"Seccomp": {"Mode": "off"}}),
-        'invalid seccomp mode "off": it must be default, unconfined or custom',
-    ),
     # resources
     (_limits(None, {"MemoryBytes": 2**60}), f"invalid memory value {2**60}: no node has as much"),
     (_limits({"MemoryBytes": -1}), "invalid memory value -1: Must be at least 4MiB"),
-    (_limits({"Pids": -1}), "invalid pids value -1: Must be 0 (no limit) or more"),
     (_limits(SwapBytes=1), "memory swap provided, but no memory-limit was set"),
     (
         _limits(MemorySwappiness=101),

@@ -100,7 +100,8 @@ class StackWorld:
         return await self._send(self._admin, method, path, body)
 
     async def _send(self, session: aiohttp.ClientSession, method: str, path: str, body: Any) -> Response:
-        async with session.request(method, f"/v1.41{path}", json=body) as response:
+        content = {"data": body} if isinstance(body, bytes) else {"json": body}
+        async with session.request(method, f"/v1.41{path}", **content) as response:
             found = Response(response.status, await response.text())
         if method != "GET" and found.status < 300 and path.startswith("/services"):
             await self.store.update(self._run_tasks)

@@ -81,8 +81,22 @@ async def test_invalid_json_is_refused_in_one_line(swarm: Api) -> None:
             message = (await reply.json())["message"]
         assert message.startswith("invalid JSON")
         assert "\n" not in message
-    status, answer = await swarm("POST", "/services/create", {**SPEC, "Mode": {"Bananas": 1}})
-    assert (status, answer["message"]) == (400, "Mode.Bananas is not supported by this version of pyswarm")
+
+
+async def test_keys_that_docker_lacks_are_ignored_and_named(swarm: Api) -> None:
+    ignored = "is ignored: Docker's API has no such field"
+    status, answer = await swarm("POST", "/services/create", {**SPEC, "registryId": 2})
+    assert (status, answer["Warnings"]) == (201, [f"registryId {ignored}"])
+    for query in ("", "&resolveImage=0"):
+        shown = (await swarm("GET", "/services/web"))[1]
+        version = shown["Version"]["Index"]
+        path = f"/services/web/update?version={version}{query}"
+        status, answer = await swarm("POST", path, {**shown["Spec"], "version": version})
+        assert (status, answer["Warnings"]) == (200, [f"version {ignored}"])
+    network = {"name": "app", "driver": "overlay", "checkDuplicate": True, "Id": "a"}
+    status, answer = await swarm("POST", "/networks/create", network)
+    assert (status, answer["Warning"]) == (201, f"Id {ignored}")
+    assert (await swarm("GET", "/networks/app"))[1]["Scope"] == "swarm"
 
 
 async def test_nodes_can_be_listed_inspected_updated_and_removed(swarm: Api) -> None:

@@ -106,7 +106,7 @@ async def test_invalid_requests_for_secrets_and_configs_are_refused(api: Api) ->
             400,
             'invalid template driver "jinja": golang is the only one there is',
         ),
-        ("POST", "/secrets/create", {"Name": "x", "Driver": {"Name": "v"}}, 400, "Driver.Name is not supported"),
+        ("POST", "/secrets/create", {"Name": "x", "Driver": {"Name": "v"}}, 400, "Driver is not supported"),
         (
             "POST",
             f"/secrets/tok/update?version={version}",

@@ -177,10 +177,13 @@ async def test_an_exec_instance_is_only_for_its_creator_while_their_rights_last(
 async def test_an_operator_starts_no_privileged_process_however_it_is_spelled(swarm: Swarm) -> None:
     ann, container = swarm.ann, await swarm.container_of("shop_web", SHOP)
     url = ann._url(f"/containers/{container}/exec")
-    for field in ("Privileged", "privileged"):
-        answer = await asyncio.to_thread(ann._post, url, data=json.dumps({"Cmd": ["sh"], field: True}))
+    for members in ('"Privileged": true', '"privileged": true', '"Privileged": true, "Privileged": null'):
+        answer = await asyncio.to_thread(ann._post, url, data='{"Cmd": ["sh"], ' + members + "}")
         assert (answer.status_code, "exec --privileged needs the role admin" in answer.text) == (403, True)
-    await asyncio.to_thread(ann._post, url, data='{"Cmd": ["sh"], "Privileged": true, "Privileged": null}')
+    body = (
+        rb'{"Cmd": ["sh"], "privileged": true, "Privileged": false, "Pr\u0131vileged": true}}{"Privileged": true}'
+    )
+    await asyncio.to_thread(ann._post, url, data=body)
     assert [body for _, path, body in swarm.api.rig.engine.seen if path.endswith("/exec")] == [b'{"Cmd":["sh"]}']
 
 

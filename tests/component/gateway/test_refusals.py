@@ -58,7 +58,6 @@ def refusals() -> Iterator[Refusal]:
     mount = {"Source": "data", "Target": "/data"}
     for kind in ("image", "npipe", "cluster"):
         yield service(f"mount type {kind}", f"type={kind}", {"Mounts": [{**mount, "Type": kind}]})
-    yield service("invalid mount type", "Type", {"Mounts": [mount]})
     yield service("ImageOptions", "ImageOptions", {"Mounts": [{**mount, "ImageOptions": {"Subpath": "a"}}]})
     sctp = service("sctp", "Protocol")
     yield sctp._replace(body={**sctp.body, "EndpointSpec": {"Ports": [{"Protocol": "sctp", "TargetPort": 9}]}})

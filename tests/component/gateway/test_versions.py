@@ -208,14 +208,14 @@ async def test_events_can_be_sent_as_a_json_text_sequence(api: Api) -> None:
 
 async def test_dockers_cluster_volumes_are_refused_by_name(api: Api) -> None:
     refused = "is not supported by this version of pyswarm"
-    body = {"Name": "v", "ClusterVolumeSpec": {"Group": "g"}}
+    body = {"Name": "v", "clusterVolumeSpec": {"Group": "g"}}
     assert await api("POST", "/volumes/create", body) == (400, {"message": f"ClusterVolumeSpec {refused}"})
     assert await api("PUT", "/volumes/v?version=1", {}) == (400, {"message": f"an update of a volume {refused}"})
     assert (await api("POST", "/volumes/create", {"Name": "v", "ClusterVolumeSpec": None}))[0] == 201
     assert json.loads(api.rig.engine.seen[-1][2])["Name"] == "v"
 
 
-@pytest.mark.parametrize("field", ["Name", "name"])
+@pytest.mark.parametrize("field", ["Name", "name", "NAME"])
 async def test_no_volume_is_created_under_the_name_of_the_trash(api: Api, field: str) -> None:
     message = "the volume name com.pyswarm.trash is reserved for the trash: choose another name"
     assert await api("POST", "/volumes/create", {field: "com.pyswarm.trash"}) == (400, {"message": message})

@@ -217,9 +217,9 @@ def test_options_that_docker_lacks_are_kept_when_a_stock_client_updates_a_servic
     assert view["Pyswarm"] == {"DependsOn": ({"Service": "db"},)}
     assert view["TaskTemplate"]["Pyswarm"] == {"CpusetCpus": "0"}
     assert specs.service_spec(view) == spec
-    assert not specs.needs_present(view)
+    assert not specs.needs_present(specs.read_service(view))
     del view["Pyswarm"]
-    assert specs.needs_present(view)
+    assert specs.needs_present(specs.read_service(view))
     del view["TaskTemplate"]["Pyswarm"]
     assert specs.service_spec(view, spec) == spec
     assert specs.service_spec(view) == replace(

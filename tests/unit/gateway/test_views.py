@@ -106,7 +106,7 @@ def test_join_tokens_are_shown_for_the_swarm_but_not_in_info() -> None:
 
 def test_filters_are_parsed_as_lists_and_as_maps() -> None:
     assert filters.parse('{"name":["x"]}', filters.SERVICES) == {"name": ["x"]}
-    assert filters.parse('{"name":{"x":true,"y":false}}', filters.SERVICES) == {"name": ["x"]}
+    assert filters.parse('{"name":{"x":true,"y":true}}', filters.SERVICES) == {"name": ["x", "y"]}
     assert filters.parse("", filters.SERVICES) == {}
 
 

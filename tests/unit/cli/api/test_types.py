@@ -28,7 +28,7 @@ from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info
 from pyswarm.gateway.docker_json.fields import convert
-from pyswarm.gateway.docker_json.specs import network_spec, new_root
+from pyswarm.gateway.docker_json.specs import new_root, read_network
 from pyswarm.gateway.docker_json.volumes import trash_json, volume_json
 from pyswarm.gateway.routes.extensions import _NetworkUpdateBody
 from pyswarm.gateway.routes.system import _swarm_info
@@ -108,12 +108,12 @@ def swarm_info() -> views.Json:
 
 
 def accepted() -> Iterator[tuple[type, views.Json]]:
-    """Requests with the keys that no view has. The gateway's parsers refuse a key that they do not know."""
+    """Requests with the keys that no view has. The gateway refuses or names a key that it does not know."""
     network = {
         "Name": "x", "CheckDuplicate": True, "Driver": "overlay", "Internal": True, "Attachable": True,
         "Ingress": True, "IPAM": {"Driver": "default"}, "Options": {"x": "x"}, "Labels": {"x": "x"},
     }  # fmt: skip
-    assert network_spec(network).name == "x"
+    assert read_network(network).warnings == []
     yield objects.NetworkSpec, network
     update = {"Isolate": "on", "Shared": ["x"], "SharedAdd": ["x"], "SharedRm": ["x"]}
     assert convert(update, _NetworkUpdateBody, "network update").shared == ("x",)

@@ -80,5 +80,6 @@ def test_a_header_without_a_password_or_token_has_no_credentials() -> None:
     assert is_blank(encoded_auth())
     assert is_blank(encoded_auth(username="ann", serveraddress="r.example"))
     assert not is_blank(encoded_auth(password="x"))
+    assert not is_blank(encoded_auth(Password="x"))
     assert not is_blank(encoded_auth(identitytoken="x"))
     assert not is_blank("c2VjcmV0")
