@@ -1,5 +1,6 @@
 """Global services and jobs on real hosts, and tasks that are bound to a node that is lost."""
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -92,11 +93,9 @@ def test_a_replicated_job_runs_its_tasks_in_parallel_and_again_after_an_update(c
     pyswarm(cluster, "service", "update", "--env-add", "RUN=2", "fill")
     assert cluster.get("/services/fill")["JobStatus"]["JobIteration"]["Index"] == 1
 
-    def again() -> bool:
-        found = tasks(cluster, "fill")
-        return {t["JobIteration"].get("Index") for t in found} == {1} and len(found) == 5
-
-    settled(cluster, again, "the tasks of the first run are gone")
+    assert listed(cluster, "fill") == ("replicated job", "0/2 (5/5 completed)")
+    runs = Counter((t["JobIteration"].get("Index", 0), t["Status"]["State"]) for t in tasks(cluster, "fill"))
+    assert runs == {(0, "complete"): 5, (1, "complete"): 5}, "the tasks of the first run stay"
 
 
 @pytest.mark.long

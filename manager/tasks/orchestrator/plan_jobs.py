@@ -1,11 +1,12 @@
 """Plans a job service, whose tasks run once and complete.
 
-A job without a schedule usually runs again when it is updated. All tasks of its earlier runs are then removed, and
-a slot (replica) of the new run waits until its task of an earlier run has stopped. The slots of a replicated job
-are numbered from 1 to the number of completions that are wanted, and each completes once.
+A job without a schedule usually runs again when it is updated. The tasks of its earlier runs stay in the store for
+their logs, up to the task history limit. A slot (replica) of the new run waits until its task of an earlier run
+has stopped. The slots of a replicated job are numbered from 1 to the number of completions that are wanted, and
+each completes once.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -16,14 +17,23 @@ from pyswarm.manager.tasks.orchestrator.plan_slots import PlannedSlot, grouped, 
 
 
 def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
-    """Returns the plan that removes the tasks of a job's earlier runs, and advances its current run."""
+    """Returns the plan that ends a job's earlier runs, and advances its current run."""
     present, former = by_run(planning.service, tasks)
-    removals = tuple(
-        Step(planning.service, (act.ChangeTask(t, TaskState.REMOVE, act.stop_reason_or(t, act.NEXT_RUN)),))
-        for t in former
-        if t.desired_state is not TaskState.REMOVE
-    )
-    return Plan((*removals, *run_steps(planning, present, former)), planning.wake_at_s)
+    return Plan((*retiring_steps(planning, former), *run_steps(planning, present, former)), planning.wake_at_s)
+
+
+def retiring_steps(planning: PlanContext, former: Sequence[Task]) -> Iterator[Step]:
+    """Yields the steps that shut down the tasks of a job's earlier runs (``former``), which then stay as history.
+
+    A task whose slot no longer exists is removed instead, because no later run would push it out of the history.
+    """
+    service, spec = planning.service, planning.service.spec
+    for task in former:
+        has_slot = task.node_id in planning.nodes if spec.mode.is_global else task.slot <= spec.completions
+        if not has_slot and task.desired_state is not TaskState.REMOVE:
+            yield Step(service, (act.ChangeTask(task, TaskState.REMOVE, act.stop_reason_or(task, act.NEXT_RUN)),))
+        elif task.is_wanted:
+            yield Step(service, (act.ChangeTask(task, TaskState.SHUTDOWN, act.NEXT_RUN),))
 
 
 def by_run(service: Service, tasks: Sequence[Task]) -> tuple[list[Task], list[Task]]:

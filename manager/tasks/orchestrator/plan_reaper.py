@@ -127,8 +127,8 @@ def _of_removed_node(kept: Sequence[Task], service: Service, nodes: Mapping[str,
     """Returns the ended tasks of a global service whose node was removed, unless they have data that is still
     needed.
 
-    No later task would push these records out of the history. Returns nothing for a job, whose tasks are removed
-    by its next run.
+    No later task would push these records out of the history. Returns nothing for a job, because its next run
+    removes such tasks.
     """
     if service.spec.mode.everywhere is None:
         return ()

@@ -1,7 +1,4 @@
-"""Plans a job service with a cron schedule: begins a run when it is due and the previous one is over. Pure.
-
-The tasks of earlier runs stay in the store for their logs, up to the task history limit.
-"""
+"""Plans a job service with a cron schedule: begins a run when it is due and the previous one is over. Pure."""
 
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
@@ -13,7 +10,7 @@ from pyswarm.common.types.service import ScheduleStatus
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.plan_context import PlanContext
-from pyswarm.manager.tasks.orchestrator.plan_jobs import by_run, run_steps
+from pyswarm.manager.tasks.orchestrator.plan_jobs import by_run, retiring_steps, run_steps
 from pyswarm.manager.tasks.orchestrator.schedule import next_iteration, next_run_of
 
 #: The maximum of restarts if the restart policy sets none. Without a limit, a failing run would never end.
@@ -33,7 +30,7 @@ def plan_scheduled(
     """
     service = planning.service
     present, former = by_run(service, tasks)
-    steps = tuple(Step(service, (action,)) for action in _retire(planning, former))
+    steps = tuple(retiring_steps(planning, former))
     if not schedule.is_running:
         changed = _when_idle(planning, status, schedule)
     else:
@@ -62,21 +59,6 @@ def _when_idle(planning: PlanContext, status: JobStatus, schedule: ScheduleStatu
         return replace(status, schedule=ScheduleStatus(next_run_of(spec, now)))
     planning.wake_at(min(due.timestamp(), planning.now_s + CLOCK_CHECK_S))
     return None
-
-
-def _retire(planning: PlanContext, former: Sequence[Task]) -> Iterator[act.ChangeTask]:
-    """Yields the actions that shut down the tasks of a scheduled job's earlier runs (``former``), which then stay
-    as history.
-
-    A task whose slot no longer exists is removed instead, because no later run would push it out of the history.
-    """
-    spec = planning.service.spec
-    for task in former:
-        has_slot = task.node_id in planning.nodes if spec.mode.is_global else task.slot <= spec.completions
-        if not has_slot and task.desired_state is not TaskState.REMOVE:
-            yield act.ChangeTask(task, TaskState.REMOVE, act.stop_reason_or(task, act.NEXT_RUN))
-        elif task.is_wanted:
-            yield act.ChangeTask(task, TaskState.SHUTDOWN, act.NEXT_RUN)
 
 
 def _replace_outdated(planning: PlanContext, present: Sequence[Task]) -> Iterator[act.ChangeTask]:

@@ -72,6 +72,17 @@ async def job(swarm: Swarm, user: User) -> Job:
     return made
 
 
+@pytest.mark.parametrize("mode", ["replicated-job", "global-job"])
+async def test_a_job_without_a_schedule_keeps_its_last_runs_too(job: Job, mode: str) -> None:
+    await job.create("", mode=mode)
+    for run in range(1, 8):
+        await job.update(force_update=run)
+        await job.clock.advance(10)
+    assert sorted(set(job.runs)) == [3, 4, 5, 6, 7]
+    assert {task.status.state for task in job.tasks} == {TaskState.COMPLETE}
+    assert job.problem == ""
+
+
 async def test_it_runs_when_it_is_due_and_keeps_the_last_runs(job: Job) -> None:
     await job.create("@hourly")
     assert (job.runs, job.problem) == ([], "")
@@ -151,7 +162,7 @@ async def test_only_a_forced_update_runs_it(job: Job) -> None:
     await job.until_full_hour(2)
     assert job.runs == [0, 1, 2]
     await job.update(force_update=2)
-    assert (job.runs, job.user.service("nightly").schedule) == ([3], None)
+    assert (job.runs, job.user.service("nightly").schedule) == ([0, 1, 2, 3], None)
 
 
 async def test_an_update_frees_a_run_that_has_no_node(job: Job) -> None:

@@ -418,11 +418,12 @@ class Services(RuleBasedStateMachine):
         spec, tasks = service.spec, self.swarm.store.view.tasks.by_service(service.id)
         halted = rollback.is_halted(service)
         run = service.job_status.job_iteration.index if service.job_status is not None else None
+        assert not any(t.is_wanted for t in tasks if t.job_iteration != run)
+        tasks = [t for t in tasks if t.job_iteration == run]
         reached = TaskState.COMPLETE if spec.mode.is_job else TaskState.RUNNING
         there = [t for t in tasks if t.is_wanted and t.status.state is reached]
         refused = [t for t in tasks if t.stop_cause is DecisionCause.NOT_RESTARTED]
         left = {str(t.slot_key) for t in refused} - {str(t.slot_key) for t in tasks if t.is_wanted}
-        assert all(t.job_iteration == run for t in tasks)
         assert not rollback.is_active(service), service.update_status
         if not halted:
             given_up = {t.slot_key for t in refused if t.spec_version == service.spec_version}

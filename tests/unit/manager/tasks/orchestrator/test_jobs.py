@@ -1,4 +1,4 @@
-"""Plans for jobs: a limited number runs at once, each slot completes once, and a new run removes the one
+"""Plans for jobs: a limited number runs at once, each slot completes once, and a new run ends the one
 before."""
 
 from hypothesis import given, settings
@@ -44,12 +44,14 @@ def test_failed_tasks_are_tried_again_in_their_slot_as_the_policy_says() -> None
     ]
 
 
-def test_a_new_run_removes_the_former_one_and_waits_for_its_end() -> None:
+def test_a_new_run_keeps_the_tasks_of_the_former_one_and_waits_for_their_end() -> None:
     former, service = service_of(FOUR), service_of(FOUR, run=1)
     tasks = [task_of(former, "t1", 1, "complete"), task_of(former, "t2", 2, "running")]
+    tasks.append(task_of(former, "t5", 5, "complete"))  # No later task would push it out of the history.
     assert summary(plan_service(service, tasks, ALL, NOW_S)) == [
-        ("change", "t1", "remove", "the job runs again"),
-        ("change", "t2", "remove", "the job runs again"),
+        ("change", "t1", "shutdown", "the job runs again"),
+        ("change", "t2", "shutdown", "the job runs again"),
+        ("change", "t5", "remove", "the job runs again"),
         ("create", 1, "complete", "scale"),
         ("create", 2, "ready", "scale"),
     ]
@@ -87,8 +89,8 @@ def test_a_global_job_runs_once_on_each_node_even_on_new_ones() -> None:
     ]
     again = service_of(mode_of("global-job"), run=1)
     assert [entry[:3] for entry in summary(plan_service(again, tasks, ALL, NOW_S))] == [
-        ("change", "t1", "remove"),
-        ("change", "t2", "remove"),
+        ("change", "t1", "shutdown"),
+        ("change", "t2", "shutdown"),
         ("create", "n1", "complete"),
         ("create", "n2", "ready"),
     ]
