@@ -381,11 +381,13 @@ class _StructReader:
         return plain
 
     def _by_field(self, value: dict[str, Any]) -> dict[str, list[Any]]:
-        """Returns the values that an object has for each field and for each unknown key, in their order."""
+        """Returns the values that an object has for each field, and for each unknown key in its first spelling."""
         items: dict[str, list[Any]] = {}
+        spellings: dict[str, str] = {}
         for key, item in _members(value):
             found = self._fields.get(key) or self._fields.get(_folded(key))
-            items.setdefault(key if found is None else found.name, []).append(item)
+            name = spellings.setdefault(_folded(key), key) if found is None else found.name
+            items.setdefault(name, []).append(item)
         return items
 
     def _read_unknown(self, key: str, item: Any, plain: dict[str, Any], reading: _Reading) -> None:

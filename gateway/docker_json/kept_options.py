@@ -29,7 +29,8 @@ from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.services.published_ports import is_on_all_addresses
 from pyswarm.common.types import Network, PortConfig, ServiceSpec
 from pyswarm.gateway.docker_json import service_views
-from pyswarm.gateway.docker_json.specs import has_key, member, service_spec
+from pyswarm.gateway.docker_json.fields import Body
+from pyswarm.gateway.docker_json.specs import ServiceRequest, service_spec, to_service_spec
 from pyswarm.gateway.docker_json.views import Json
 from pyswarm.gateway.versions import Api
 
@@ -81,28 +82,31 @@ def known_api(user_agent: str, asked: Api) -> Api:
     return next(api for release, api in _CLIENT_APIS.items() if int(found[1]) >= release)
 
 
-def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> CompletedSpec:
-    """Parses the spec of a service update from a client that knows the fields of the API version ``client_api``,
+def completed_spec(sent: Body[ServiceRequest], present: ServiceSpec, client_api: Api) -> CompletedSpec:
+    """Takes the spec of a service update from a client that knows the fields of the API version ``client_api``,
     and adds the options of ``present``, the stored spec, that this client does not know. Returns the spec and
     warnings for the user. Raises InvalidArgument.
     """
-    given = service_spec(raw, present)  # from here on, the parts of ``raw`` are known to have the right types
-    raw = deepcopy(raw)
-    stored = service_views.service_spec(present)["TaskTemplate"]
-    _complete_template(member(raw, "TaskTemplate"), stored, given, client_api)
-    return _with_port_families(_with_port_addresses(service_spec(raw, present), raw, present), present)
+    spec, raw = to_service_spec(sent, present), deepcopy(sent.json)
+    _complete_template(
+        raw.get("TaskTemplate"), service_views.service_spec(present)["TaskTemplate"], spec, client_api
+    )
+    if raw != sent.json:
+        spec = service_spec(raw, present)
+    return _with_port_families(_with_port_addresses(spec, sent, present), present)
 
 
 def with_fixed_addresses(
-    spec: ServiceSpec, raw: Any, present: ServiceSpec, networks: Iterable[Network]
+    spec: ServiceSpec, sent: Body[ServiceRequest], present: ServiceSpec, networks: Iterable[Network]
 ) -> ServiceSpec:
-    """Returns the spec in which each network that was sent in ``raw`` without ``IPv4Address`` has the fixed
+    """Returns the spec in which each network that was ``sent`` without ``IPv4Address`` has the fixed
     address that it has in ``present``, the stored spec. The update may give the swarm's ``networks`` by name.
     """
     stored = present.task_template.fixed_addresses
     stored |= {network.spec.name: stored[network.id] for network in networks if network.id in stored}
-    sent = member(member(raw, "TaskTemplate"), "Networks") or member(raw, "Networks") or ()
-    explicit = {member(attached, "Target") for attached in sent if has_key(attached, "IPv4Address")}
+    in_template = sent.value.task_template.networks
+    given = sent.json["TaskTemplate"]["Networks"] if in_template else sent.json.get("Networks") or ()
+    explicit = {attached.get("Target") for attached in given if "IPv4Address" in attached}
     kept = tuple(
         attached
         if attached.target in explicit
@@ -120,24 +124,24 @@ def _complete_template(sent: Json | None, stored: Json, given: ServiceSpec, clie
         return
     _copy_unknown(_TEMPLATE_FIELDS, stored, sent, client_api)
     if given.task_template.resources.limits.memory_bytes:
-        _copy_unknown(_MEMORY_LIMIT_FIELDS, stored["Resources"], member(sent, "Resources"), client_api)
+        _copy_unknown(_MEMORY_LIMIT_FIELDS, stored["Resources"], sent["Resources"], client_api)
 
-    sent_container, stored_container = member(sent, "ContainerSpec"), stored["ContainerSpec"]
+    sent_container, stored_container = sent.get("ContainerSpec") or {}, stored["ContainerSpec"]
     container = given.task_template.container_spec
     if container.healthcheck is not None and container.healthcheck.test != ("NONE",):
-        sent_check = member(sent_container, "Healthcheck")
+        sent_check = sent_container["Healthcheck"]
         _copy_unknown(_HEALTH_CHECK_FIELDS, stored_container.get("Healthcheck", {}), sent_check, client_api)
 
     stored_mounts = {_mount_identity(mount): mount for mount in stored_container.get("Mounts", ())}
-    for sent_mount in member(sent_container, "Mounts") or ():
+    for sent_mount in sent_container.get("Mounts") or ():
         stored_mount = stored_mounts.get(_mount_identity(sent_mount), {})
         _copy_unknown(_MOUNT_FIELDS, stored_mount, sent_mount, client_api)
-        if member(sent_mount, "ReadOnly"):
+        if sent_mount.get("ReadOnly"):
             _copy_unknown(_READ_ONLY_MOUNT_FIELDS, stored_mount, sent_mount, client_api)
 
 
 def _mount_identity(mount: Json) -> tuple[str, ...]:
-    return tuple(member(mount, name) or "" for name in ("Type", "Source", "Target"))
+    return tuple(mount.get(name) or "" for name in ("Type", "Source", "Target"))
 
 
 def _copy_unknown(fields: Mapping[str, Api], stored: Json, sent: Json, client_api: Api) -> None:
@@ -155,19 +159,18 @@ def _copy_missing(path: Sequence[str], stored: Json, sent: Json) -> None:
     """
     value: Any = stored
     for name in path:
-        value = member(value, name)
+        value = (value or {}).get(name)
     if value is None:
         return
     *parents, field = path
     for name in parents:
-        if member(sent, name) is None:
+        if sent.get(name) is None:
             sent[name] = {}
-        sent = member(sent, name)
-    if not has_key(sent, field):
-        sent[field] = value
+        sent = sent[name]
+    sent.setdefault(field, value)
 
 
-def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> CompletedSpec:
+def _with_port_addresses(spec: ServiceSpec, sent: Body[ServiceRequest], present: ServiceSpec) -> CompletedSpec:
     """Returns the spec in which each port that was sent without ``HostIP`` has the host address of the port in
     ``present``, the stored spec, that it matches or replaces. The result has a warning for each changed port that
     has inherited an address.
@@ -175,8 +178,8 @@ def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> C
     if spec.endpoint_spec is None or present.endpoint_spec is None:
         return CompletedSpec(spec, [])
     ports = list(spec.endpoint_spec.ports)
-    sent_ports = member(member(raw, "EndpointSpec"), "Ports") or ()
-    names_address = [has_key(sent, "HostIP") for sent in sent_ports]
+    sent_ports = sent.json["EndpointSpec"].get("Ports") or ()
+    names_address = ["HostIP" in port for port in sent_ports]
 
     # If two ports look the same to the client and it sends only one, the port with an address is the one to stay.
     unmatched = sorted(present.endpoint_spec.ports, key=lambda port: not port.host_ip)

@@ -87,30 +87,11 @@ def _without_ineffective(template: TaskSpec) -> TaskSpec:
     return replace(template, container_spec=replace(container, mounts=mounts), resources=resources)
 
 
-def has_key(raw: Any, name: str) -> bool:
-    """Returns whether ``raw`` is a JSON object with the key ``name``, in any case, even if its value is null."""
-    return isinstance(raw, dict) and any(key.lower() == name.lower() for key in raw)
-
-
 def needs_present(sent: Body[ServiceRequest]) -> bool:
     """Returns whether a request's service spec, or its task template, lacks the key ``Pyswarm``, which holds the
     options that Docker does not have. The service's stored spec is then needed to keep those options.
     """
     return not sent.has(EXTRAS) or not sent.has("TaskTemplate", EXTRAS)
-
-
-def member(raw: Any, name: str) -> Any:
-    """Returns the value of the key ``name``, in any case, in the JSON object ``raw``. Returns None if the key is
-    missing or ``raw`` is no object.
-
-    Of several spellings, the last that is not null counts, as in ``fields.convert``.
-    """
-    if not isinstance(raw, dict):
-        return None
-    for key, value in reversed(raw.items()):
-        if key.lower() == name.lower() and value is not None:
-            return value
-    return None
 
 
 def secret_spec(raw: Any) -> SecretSpec:
@@ -280,13 +261,15 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     )
 
 
-def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
-    """Returns the settings of a new cluster from ``given``, which was parsed from the JSON ``raw``.
+def first_cluster_spec(raw: Any) -> ClusterSpec:
+    """Parses the settings of a new cluster from Docker's JSON.
 
     Unless the request says otherwise, the permissions that services may use, such as bind mounts, are the default
     for new swarms, ports are published over IPv6 too, volumes are backed up even if they are large, and images are
     checked. Raises InvalidArgument for the user's own signing certificate, which can only be set later.
     """
+    sent = read(raw, SwarmSpec, "swarm spec")
+    given = sent.value
     if given.ca_config.signing_ca_cert or given.ca_config.signing_ca_key:
         raise InvalidArgument(
             "a new swarm begins with a root certificate of its own: change to yours afterwards, with 'pyswarm "
@@ -302,7 +285,7 @@ def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
         large_backups=given.pyswarm.large_backups or LargeBackups.ON,
     )
     spec = replace(spec, pyswarm=extras)
-    if has_key(member(member(raw, EXTRAS), "Policy"), "Allowed"):
+    if sent.has(EXTRAS, "Policy", "Allowed"):
         return spec
     policy = replace(spec.pyswarm.policy, allowed=ALLOWED_AT_INIT)
     return replace(spec, pyswarm=replace(spec.pyswarm, policy=policy))

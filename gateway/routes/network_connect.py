@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
+import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
@@ -22,7 +23,14 @@ from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
-from pyswarm.gateway.docker_json.fields import decode_json
+from pyswarm.gateway.docker_json.container_requests import (
+    ContainerRequest,
+    EndpointSettings,
+    read_connection,
+    read_container,
+    read_endpoint,
+)
+from pyswarm.gateway.docker_json.fields import Body, decode_json
 from pyswarm.gateway.engine_networks import cluster_network_id, local_networks
 from pyswarm.gateway.routes.networks import cluster_id_of_bridge, control_if_any, find_network
 from pyswarm.gateway.versions import Api
@@ -59,78 +67,57 @@ async def _cluster_network_ref(backend: Backend, ref: str) -> str:
     return ref if control is None and (await backend.node.info()).local_state == "active" else ""
 
 
-def _object(raw: dict[str, Any], field: str, what: str = "container config") -> dict[str, Any]:
-    value = raw.get(field) or {}
-    if not isinstance(value, dict):
-        raise InvalidArgument(f"invalid {what}: {field} must be an object")
-    return value
-
-
-def _texts(raw: dict[str, Any], field: str) -> tuple[str, ...]:
-    value = raw.get(field) or []
-    if not isinstance(value, list) or not all(isinstance(text, str) for text in value):
-        raise InvalidArgument(f"invalid container config: {field} must be a list of strings")
-    return tuple(value)
-
-
-def _own_nameservers(config: dict[str, Any], host: dict[str, Any]) -> tuple[str, ...]:
-    """Returns the name servers that the user chose for a container with this ``Config`` and ``HostConfig``."""
-    given = _texts(host, "Dns")
-    resolver, _, servers = str(_object(config, "Labels").get(_DNS_LABEL, "")).partition("=")
+def _own_nameservers(config: ContainerRequest) -> tuple[str, ...]:
+    """Returns the name servers that the user chose for a container."""
+    given = config.host_config.dns
+    resolver, _, servers = config.labels.get(_DNS_LABEL, "").partition("=")
     return tuple(servers.split(",")) if servers and resolver in given else given
 
 
-def _labels(config: dict[str, Any], options: AttachOptions, attachment: ContainerAttachment) -> dict[str, Any]:
+def _labels(config: ContainerRequest, options: AttachOptions, attachment: ContainerAttachment) -> dict[str, str]:
     """Returns the labels of a new container, with ``_DNS_LABEL`` if the container has its own name servers."""
-    labels = {key: value for key, value in _object(config, "Labels").items() if key != _DNS_LABEL}
+    labels = {key: value for key, value in config.labels.items() if key != _DNS_LABEL}
     if servers := [server for server in options.nameservers if server not in attachment.nameservers]:
         labels[_DNS_LABEL] = f"{attachment.nameservers[-1]}={','.join(servers)}"
     return labels
 
 
 def _options(
-    network: str,
-    settings: dict[str, Any],
-    name: str,
-    config: dict[str, Any],
-    host: dict[str, Any],
-    container_id: str = "",
+    network: str, settings: EndpointSettings, name: str, config: ContainerRequest, container_id: str = ""
 ) -> AttachOptions:
     """Returns the options for reserving a container's address on a cluster network. ``settings`` is the
-    container's endpoint config for that network, and ``config`` and ``host`` are its ``Config`` and
-    ``HostConfig``.
+    container's endpoint config for that network.
     """
-    ipam = _object(settings, "IPAMConfig")
-    if ipam.get("IPv6Address"):
+    if settings.ipam_config.ipv6_address:
         raise InvalidArgument("networks of the cluster have no IPv6 addresses")
-    aliases = (alias for alias in _texts(settings, "Aliases") if alias)
+    aliases = (alias for alias in settings.aliases if alias)
     return AttachOptions(
         network=network,
-        addr=str(ipam.get("IPv4Address") or ""),
+        addr=settings.ipam_config.ipv4_address,
         names=(name.lstrip("/"), *dict.fromkeys(aliases)),
-        nameservers=_own_nameservers(config, host),
-        hostname=str(config.get("Hostname") or ""),
+        nameservers=_own_nameservers(config),
+        hostname=config.hostname,
         egress=not container_id,
         container_id=container_id,
     )
 
 
 def _with_reserved_addrs(
-    settings: dict[str, Any], attachment: ContainerAttachment, mac: object = None
+    settings: Body[EndpointSettings], attachment: ContainerAttachment, mac: str = ""
 ) -> dict[str, Any]:
     """Returns the endpoint config ``settings`` with the IP and MAC addresses that the cluster has reserved. A MAC
     address that the user gave, in ``settings`` or as ``mac``, takes precedence.
 
     ``NetworkID`` is left out, because the engine would look for the cluster's ID among its own networks.
     """
-    mac = settings.get("MacAddress") or mac or attachment.mac
-    kept = {key: value for key, value in settings.items() if key != "NetworkID"}
+    mac = settings.value.mac_address or mac or attachment.mac
+    kept = {key: value for key, value in settings.json.items() if key != "NetworkID"}
     return {**kept, "IPAMConfig": {"IPv4Address": attachment.addr}, "MacAddress": mac}
 
 
-def _egress_settings(settings: dict[str, dict[str, Any]]) -> dict[str, Any]:
+def _egress_settings(settings: dict[str, Body[EndpointSettings]]) -> dict[str, Any]:
     """Returns a container's endpoint config for the egress network, given those for its own networks."""
-    options = {network: _object(given, "DriverOpts", "endpoint config") for network, given in settings.items()}
+    options = {network: given.value.driver_opts for network, given in settings.items()}
     name = standalone_egress_interface(options)
     return {"DriverOpts": {INTERFACE_OPTION: name}} if name else {}
 
@@ -141,14 +128,9 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     """
     backend = request.app[BACKEND]
     body = await request.read()
-    raw = decode_json(body)
-    if not isinstance(raw, dict):
-        return await backend.forward(request, body)
-    host = _object(raw, "HostConfig")
-    endpoints = _object(_object(raw, "NetworkingConfig"), "EndpointsConfig")
-    mode = host.get("NetworkMode") or ""
-    if not isinstance(mode, str):
-        raise InvalidArgument("invalid container config: NetworkMode must be a string")
+    sent = read_container(decode_json(body))
+    config, mode = sent.value, sent.value.host_config.network_mode
+    endpoints = {name: read_endpoint(given) for name, given in config.networking_config.endpoints_config.items()}
     cluster_refs: dict[str, str] = {}
     # As for the engine, the mode names a network of the container only if there are no endpoints.
     for name in endpoints or [mode]:
@@ -161,12 +143,12 @@ async def create_container(request: web.Request) -> web.StreamResponse:
     if len(endpoints) > 1 and request[ASKED] < _SEVERAL_API:
         raise InvalidArgument("a container is created on one network; connect it to others with 'network connect'")
     first = mode if mode in endpoints else next(iter(cluster_refs))
-    settings = {name: _object(endpoints, name, "endpoint config") for name in endpoints}
+    settings = endpoints.get(first) or read_endpoint(None)
     query = f"?{request.rel_url.raw_query_string}"
-    creation = _ContainerCreation(backend, query, request[ASKED], _egress_settings(settings))
+    creation = _ContainerCreation(backend, query, request[ASKED], _egress_settings(endpoints))
     attachment = None
     if first in cluster_refs:
-        options = _options(cluster_refs[first], settings.get(first, {}), request.query.get("name", ""), raw, host)
+        options = _options(cluster_refs[first], settings.value, request.query.get("name", ""), config)
         try:
             attachment = await backend.node.attach(options)
         except NotFound:
@@ -174,14 +156,16 @@ async def create_container(request: web.Request) -> web.StreamResponse:
             if not cluster_refs or request[ASKED] < _SEVERAL_API:
                 return await backend.forward(request, body)
     if attachment is not None:
-        own = _with_reserved_addrs(settings.get(first, {}), attachment, raw.get("MacAddress"))
-        host = {**host, "NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
-        new = {**raw, "HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {attachment.network: own}}}
-        new["Labels"] = _labels(raw, options, attachment)
+        first_endpoint = {attachment.network: _with_reserved_addrs(settings, attachment, config.mac_address)}
+        host = {"NetworkMode": attachment.network, "Dns": list(attachment.nameservers)}
+        changes = {
+            "HostConfig": (sent.json.get("HostConfig") or {}) | host,
+            "Labels": _labels(config, options, attachment),
+        }
     else:
-        own_endpoints = {first: settings[first]} if first in settings else {}
-        new = {**raw, "NetworkingConfig": {"EndpointsConfig": own_endpoints}}
-    others = {name: settings[name] for name in settings if name != first}
+        first_endpoint, changes = {first: settings.json} if first in endpoints else {}, {}
+    new = {**sent.json, **changes, "NetworkingConfig": {"EndpointsConfig": first_endpoint}}
+    others = {name: given for name, given in endpoints.items() if name != first}
     created = await backend.to_the_end(creation.run(new, attachment, others, cluster_refs), "create-attached")
     return json_response(created, 201)
 
@@ -201,7 +185,7 @@ class _ContainerCreation:
         self,
         body: dict[str, Any],
         attachment: ContainerAttachment | None,
-        others: dict[str, Any],
+        others: dict[str, Body[EndpointSettings]],
         cluster_refs: dict[str, str],
     ) -> Any:
         """Creates the container that ``body`` describes, connects it to its further networks, and returns the
@@ -228,15 +212,17 @@ class _ContainerCreation:
                 wanted = {"Container": container_id, "EndpointConfig": self._egress_settings}
                 await ask(engine, "POST", f"/networks/{attachment.egress}/connect", wanted)
             for name, settings in others.items():
-                wanted = {"Container": container_id, "EndpointConfig": settings}
                 further_attachment = None
                 if name in cluster_refs:
                     with suppress(NotFound):  # the engine may know the network
-                        further_attachment = await _attach(self._backend, cluster_refs[name], wanted)
+                        further_attachment = await _attach(
+                            self._backend, cluster_refs[name], container_id, settings
+                        )
                 if further_attachment is not None:
-                    await _connect(self._backend, further_attachment, wanted, self._asked)
+                    await _connect(self._backend, further_attachment, container_id, settings, self._asked)
                 else:
                     path = f"/networks/{quote(name, safe='')}/connect"
+                    wanted = {"Container": container_id, "EndpointConfig": settings.json}
                     await ask(engine, "POST", path, wanted, api=max(self._asked, _CONNECT_API))
         except BaseException:
             if container_id:
@@ -257,34 +243,35 @@ async def connect(request: web.Request) -> web.StreamResponse:
     known = "" if ref in ENGINE_NETWORKS else await _cluster_network_ref(backend, ref)
     if not known:
         return await backend.forward(request, body)
-    raw = decode_json(body)
-    container = raw.get("Container") if isinstance(raw, dict) else None
-    if not isinstance(raw, dict) or not isinstance(container, str) or not container:
+    container, settings = read_connection(decode_json(body))
+    if not container:
         raise InvalidArgument("invalid request: Container is missing")
     try:
-        attachment = await _attach(backend, known, raw)
+        attachment = await _attach(backend, known, container, settings)
     except NotFound:
         return await backend.forward(request, body)
-    await backend.to_the_end(_connect(backend, attachment, raw, request[ASKED]), "connect-attached")
+    await backend.to_the_end(
+        _connect(backend, attachment, container, settings, request[ASKED]), "connect-attached"
+    )
     return web.Response(status=200)
 
 
-async def _attach(backend: Backend, network: str, body: dict[str, Any]) -> ContainerAttachment:
-    """Reserves an address on a cluster network for the container that the connect request ``body`` names."""
-    settings = _object(body, "EndpointConfig", "endpoint config")
+async def _attach(
+    backend: Backend, network: str, container: str, settings: Body[EndpointSettings]
+) -> ContainerAttachment:
+    """Reserves an address on a cluster network for the existing container with the name or ID ``container``."""
     engine = (await backend.node.info()).engine
-    shown = await backend.engine.get_json(engine, f"/containers/{quote(body['Container'], safe='')}/json")
-    config, host = _object(shown, "Config"), _object(shown, "HostConfig")
-    options = _options(network, settings, str(shown.get("Name", "")), config, host, str(shown["Id"]))
+    shown = await backend.engine.get_json(engine, f"/containers/{quote(container, safe='')}/json")
+    config = read_container({**(shown.get("Config") or {}), "HostConfig": shown.get("HostConfig")}).value
+    options = _options(network, settings.value, str(shown.get("Name", "")), config, str(shown["Id"]))
     return await backend.node.attach(options)
 
 
-async def _connect(backend: Backend, attachment: ContainerAttachment, body: dict[str, Any], asked: Api) -> None:
+async def _connect(
+    backend: Backend, attachment: ContainerAttachment, container: str, settings: Body[EndpointSettings], asked: Api
+) -> None:
     """Has the engine connect a container with its reserved address. Releases the reservation if that fails."""
-    new = {
-        **body,
-        "EndpointConfig": _with_reserved_addrs(_object(body, "EndpointConfig", "endpoint config"), attachment),
-    }
+    new = {"Container": container, "EndpointConfig": _with_reserved_addrs(settings, attachment)}
     engine = (await backend.node.info()).engine
     try:
         path = f"/networks/{attachment.network}/connect"
@@ -314,7 +301,7 @@ async def disconnect(request: web.Request) -> web.StreamResponse:
     if not name:
         return await backend.forward(request, body)
     info = await backend.node.info()
-    await backend.engine.ask_json(info.engine, "POST", f"/networks/{name}/disconnect", decode_json(body))
+    await backend.engine.ask_json(info.engine, "POST", f"/networks/{name}/disconnect", msgspec.Raw(body or b"{}"))
     return web.Response(status=200)
 
 

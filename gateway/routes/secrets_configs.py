@@ -19,12 +19,12 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-async def _body(request: web.Request, kind: FileKind) -> object:
-    """Decodes the request's JSON body. A body that exceeds the size limit for requests raises the error for a
+async def _body(request: web.Request, kind: FileKind) -> bytes:
+    """Returns the request's body. A body that exceeds the size limit for requests raises the error for a
     secret or config that is too large.
     """
     try:
-        return decode_json(await request.read())
+        return await request.read()
     except web.HTTPRequestEntityTooLarge as exc:
         raise InvalidArgument(wrong_size(kind)) from exc
 
@@ -63,7 +63,7 @@ async def list_secrets(request: web.Request) -> web.Response:
 async def create_secret(request: web.Request) -> web.Response:
     """Creates a secret."""
     control = await request.app[BACKEND].control()
-    asked = pb.CreateRequest(spec=encode_spec(secret_spec(await _body(request, "secret"))))
+    asked = pb.CreateRequest(spec=encode_spec(secret_spec(decode_json(await _body(request, "secret")))))
     secret = await control.fetch(calls.CREATE_SECRET, asked)
     return json_response({"ID": secret.id}, 201)
 
@@ -78,7 +78,7 @@ async def inspect_secret(request: web.Request) -> web.Response:
 async def update_secret(request: web.Request) -> web.Response:
     """Changes a secret's labels or content."""
     control = await request.app[BACKEND].control()
-    spec = secret_spec(await _body(request, "secret"))
+    spec = secret_spec(decode_json(await _body(request, "secret")))
     reply = await control.call(calls.UPDATE_SECRET, _update_request(request, spec))
     return json_response({"Warnings": list(reply.warnings)}) if reply.warnings else web.Response()
 
@@ -100,7 +100,7 @@ async def list_configs(request: web.Request) -> web.Response:
 async def create_config(request: web.Request) -> web.Response:
     """Creates a config."""
     control = await request.app[BACKEND].control()
-    asked = pb.CreateRequest(spec=encode_spec(config_spec(await _body(request, "config"))))
+    asked = pb.CreateRequest(spec=encode_spec(config_spec(decode_json(await _body(request, "config")))))
     config = await control.fetch(calls.CREATE_CONFIG, asked)
     return json_response({"ID": config.id}, 201)
 
@@ -115,7 +115,7 @@ async def inspect_config(request: web.Request) -> web.Response:
 async def update_config(request: web.Request) -> web.Response:
     """Changes a config's labels or content."""
     control = await request.app[BACKEND].control()
-    spec = config_spec(await _body(request, "config"))
+    spec = config_spec(decode_json(await _body(request, "config")))
     await control.call(calls.UPDATE_CONFIG, _update_request(request, spec))
     return web.Response()
 

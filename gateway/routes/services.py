@@ -150,10 +150,10 @@ async def update(request: web.Request) -> web.Response:
         given = to_service_spec(sent, present.spec if present is not None else None)
     else:
         client_api = known_api(request.headers.get("User-Agent", ""), request[ASKED])
-        given, about_kept = completed_spec(sent.json, present.spec, client_api)
+        given, about_kept = completed_spec(sent, present.spec, client_api)
         warnings += about_kept
         if present.endpoint.fixed_addresses:
-            given = with_fixed_addresses(given, sent.json, present.spec, await control.list_networks())
+            given = with_fixed_addresses(given, sent, present.spec, await control.list_networks())
     if rollback and present is not None and present.previous_spec is None:
         raise FailedPrecondition(f"service {present.spec.name} does not have a previous spec")
     resolve_image = not rollback and names_image(

@@ -12,7 +12,7 @@ from pyswarm.common.security.unlock_key import unlock_key_text
 from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response, version_of
 from pyswarm.gateway.docker_json import views
 from pyswarm.gateway.docker_json.certificates import ShownCertificates
-from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.gateway.docker_json.fields import decode_json, read
 from pyswarm.gateway.docker_json.specs import (
     SwarmInitRequest,
     SwarmJoinRequest,
@@ -20,7 +20,6 @@ from pyswarm.gateway.docker_json.specs import (
     cluster_spec,
     first_cluster_spec,
     given_settings,
-    member,
     new_root,
 )
 from pyswarm.proto.control import calls
@@ -48,9 +47,8 @@ async def init(request: web.Request) -> web.Response:
     never send it, because their users could not ask for a swarm without encryption.
     """
     backend = request.app[BACKEND]
-    raw = decode_json(await request.read())
-    given = convert(raw, SwarmInitRequest, "swarm init request")
-    spec = first_cluster_spec(member(raw, "Spec"), given.spec)
+    sent = read(decode_json(await request.read()), SwarmInitRequest, "swarm init request")
+    given, spec = sent.value, first_cluster_spec(sent.json.get("Spec"))
     if given.auto_lock_managers:
         spec = replace(spec, auto_lock_managers=True)
     options = InitOptions(
@@ -81,7 +79,7 @@ async def init(request: web.Request) -> web.Response:
 async def join(request: web.Request) -> web.Response:
     """Makes this node a member of a cluster."""
     backend = request.app[BACKEND]
-    given = convert(decode_json(await request.read()), SwarmJoinRequest, "swarm join request")
+    given = read(decode_json(await request.read()), SwarmJoinRequest, "swarm join request").value
     if not given.remote_addrs:
         raise InvalidArgument("invalid swarm join request: RemoteAddrs must name at least one manager")
     options = JoinOptions(
@@ -160,7 +158,7 @@ async def unlock_key(request: web.Request) -> web.Response:
 async def unlock(request: web.Request) -> web.Response:
     """Unlocks this host's manager."""
     backend = request.app[BACKEND]
-    given = convert(decode_json(await request.read()), SwarmUnlockRequest, "swarm unlock request")
+    given = read(decode_json(await request.read()), SwarmUnlockRequest, "swarm unlock request").value
     if (await backend.node.info()).local_state != "locked":
         await backend.control()  # raises an error if this node is no manager
         return error_response(409, "swarm is not locked")

@@ -13,8 +13,7 @@ from pyswarm.cli.api.ssh_host import Output
 from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.version import VERSION
-from pyswarm.gateway.docker_json.fields import convert
-from pyswarm.gateway.docker_json.specs import SwarmSpec, first_cluster_spec
+from pyswarm.gateway.docker_json.specs import first_cluster_spec
 from pyswarm.gateway.docker_json.views import swarm_spec
 from support.provision import host, node
 
@@ -128,9 +127,7 @@ class FakeHost:
         elif path == "/pyswarm/notify/add":
             self._swarm.notify_urls[body["Name"]] = body["URL"]
         elif path == "/swarm/init":
-            self._swarm.spec = swarm_spec(
-                first_cluster_spec(body["Spec"], convert(body["Spec"], SwarmSpec, "spec"))
-            )
+            self._swarm.spec = swarm_spec(first_cluster_spec(body["Spec"]))
             self._set_node(self._number, {"Role": "manager"})
         elif path == "/swarm/join":
             self._set_node(self._number, {"Role": body["JoinToken"]})

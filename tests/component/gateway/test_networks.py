@@ -421,3 +421,25 @@ async def test_a_worker_takes_a_short_prefix_of_an_id_beside_a_cluster_network(a
     }
     assert (await api("POST", "/v1.44/containers/create", config))[0] == 201
     assert [options.network for options in api.rig.node.attached] == ["app"]
+
+
+async def test_the_keys_of_a_container_on_a_cluster_network_may_have_any_letter_case(swarm: Api) -> None:
+    await swarm("POST", "/networks/create", {"Name": "app", "Driver": "overlay", "Attachable": True})
+    body = {
+        "image": "x",
+        "labels": {"a": "b"},
+        "hostConfig": {"networkMode": "app", "dns": [], "memory": 7},
+        "networkingConfig": {"endpointsConfig": {"app": {"aliases": ["db"], "networkId": "old", "gwPriority": 1}}},
+    }
+    assert (await swarm("POST", "/containers/create", body))[0] == 201
+    made = next(json.loads(data) for _, path, data in swarm.rig.engine.seen if "/containers/create" in path)
+    assert made.keys() == {"image", "Labels", "HostConfig", "NetworkingConfig"}
+    assert (made["Labels"], made["HostConfig"].keys()) == ({"a": "b"}, {"NetworkMode", "Dns", "memory"})
+    assert made["HostConfig"]["Dns"]
+    (settings,) = made["NetworkingConfig"]["EndpointsConfig"].values()
+    assert settings.keys() == {"Aliases", "gwPriority", "IPAMConfig", "MacAddress"}
+    swarm.rig.engine.answers["/containers/c/json"] = {"Id": "c" * 64, "Name": "/c"}
+    connection = {"container": "c", "endpointConfig": {"aliases": ["db"]}}
+    assert (await swarm("POST", "/networks/app/connect", connection))[0] == 200
+    connected = json.loads(swarm.rig.engine.seen[-1][2])
+    assert connected["EndpointConfig"].keys() == {"Aliases", "IPAMConfig", "MacAddress"}

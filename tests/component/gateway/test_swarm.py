@@ -99,7 +99,7 @@ async def test_a_locked_manager_serves_nothing_before_it_gets_the_unlock_key(api
 
 
 async def test_init_applies_its_settings_and_refuses_unsupported_ones_by_name(api: Api) -> None:
-    for body, name in (({"Spec": {"Raft": {"Interval": 5}}}, "Spec.Raft.Interval"),):
+    for body, name in (({"Spec": {"Pyswarm": {"Interval": 5}}}, "Spec.Pyswarm.Interval"),):
         status, answer = await api("POST", "/swarm/init", body)
         assert (status, answer["message"]) == (400, f"{name} is not supported by this version of pyswarm")
     body = {

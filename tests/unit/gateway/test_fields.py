@@ -213,7 +213,7 @@ def test_our_own_requests_are_strict() -> None:
 
 
 def test_a_request_that_is_passed_on_keeps_its_other_keys() -> None:
-    raw = decode_json(b'{"name": "a", "NAME": "b", "labels": {"x": "1"}, "labels": {"y": "2"}, "Tty": null}')
+    raw = decode_json(b'{"name": "a", "NAME": "b", "labels": {"x": "1"}, "LABELS": {"y": "2"}, "Tty": null}')
     sent = read(raw, _Part, "request", UnknownKeys.KEPT)
     assert (sent.json, sent.warnings) == ({"Name": "b", "labels": {"x": "1", "y": "2"}, "Tty": None}, [])
 

@@ -8,8 +8,7 @@ from support.encodings import is_encoded_as
 
 from pyswarm.common.types import Cluster, ClusterSpec
 from pyswarm.common.types.cluster import ClusterExtras, Policy
-from pyswarm.gateway.docker_json.fields import convert
-from pyswarm.gateway.docker_json.specs import SwarmSpec, cluster_spec, first_cluster_spec
+from pyswarm.gateway.docker_json.specs import cluster_spec, first_cluster_spec
 from pyswarm.gateway.docker_json.views import swarm_spec
 from pyswarm.manager.consensus.state import entry
 
@@ -19,7 +18,7 @@ ON = ClusterSpec(pyswarm=ClusterExtras(policy=OFF.pyswarm.policy, ipv6_ports=Tru
 
 @pytest.mark.parametrize(("raw", "is_on"), [({}, True), ({"Pyswarm": {"IPv6Ports": False}}, False)])
 def test_a_new_swarm_has_it_unless_it_is_declined(raw: Any, is_on: bool) -> None:
-    assert first_cluster_spec(raw, convert(raw, SwarmSpec, "swarm spec")).pyswarm.ipv6_ports is is_on
+    assert first_cluster_spec(raw).pyswarm.ipv6_ports is is_on
 
 
 @pytest.mark.parametrize("present", [OFF, ON])

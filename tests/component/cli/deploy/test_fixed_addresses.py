@@ -19,7 +19,7 @@ from pyswarm.cli.composefile.cluster.addresses import SwarmNetwork
 from pyswarm.cli.deploy.current import networks
 from pyswarm.common.types import Endpoint, NetworkAttachmentConfig, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.gateway.docker_json.kept_options import with_fixed_addresses
-from pyswarm.gateway.docker_json.specs import service_spec
+from pyswarm.gateway.docker_json.specs import read_service, service_spec
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
@@ -159,7 +159,7 @@ def test_a_client_that_does_not_know_the_address_keeps_it(world: World) -> None:
         ({"Target": "lan", "IPv4Address": ""}, ""),
     ):
         raw = {"TaskTemplate": {"Networks": [sent]}}
-        spec = with_fixed_addresses(service_spec(raw), raw, present, [lan])
+        spec = with_fixed_addresses(service_spec(raw), read_service(raw), present, [lan])
         assert spec.task_template.networks[0].ipv4_address == kept
 
 

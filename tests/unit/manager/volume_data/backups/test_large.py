@@ -30,7 +30,7 @@ from pyswarm.common.types.large_data import LargeBackups, PendingLargeData
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.gateway.docker_json.specs import SwarmSpec, cluster_spec, first_cluster_spec
+from pyswarm.gateway.docker_json.specs import cluster_spec, first_cluster_spec
 from pyswarm.gateway.docker_json.views import swarm_spec
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
@@ -181,7 +181,7 @@ def test_a_reboot_of_the_store_sends_nothing_elsewhere(down_minutes: int, begins
 
 
 def test_a_new_swarm_has_large_backups_and_no_other_client_changes_that() -> None:
-    assert first_cluster_spec({}, SwarmSpec()).pyswarm.large_backups is LargeBackups.ON
+    assert first_cluster_spec({}).pyswarm.large_backups is LargeBackups.ON
     for setting in LargeBackups:
         present = cluster(setting).spec
         assert cluster_spec({}, present) == cluster_spec(swarm_spec(present), present) == present
