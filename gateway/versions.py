@@ -14,7 +14,8 @@ Api = tuple[int, int]
 
 #: The oldest version that Docker's own engines can be configured to accept.
 OLDEST_API: Api = (1, 24)
-#: The newest version whose changes were taken into account here. Later ones may change the meaning of a request.
+#: The newest version whose changes were taken into account here. Later ones may change the meaning of a request,
+#: or add fields that ``docker_json/docker_fields.py`` must list.
 NEWEST_API: Api = (1, 55)
 #: The default version for the gateway's own requests. It is the version of Docker Engine 20.10, and the requests
 #: mean the same in later versions.

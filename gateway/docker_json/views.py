@@ -103,7 +103,7 @@ def _network_options(obj: Network) -> dict[str, str]:
     too.
     """
     options = {VXLAN_OPTION: str(obj.vni)} if obj.vni else {}
-    options |= obj.spec.options
+    options |= {key: value for key, value in obj.spec.options.items() if key != VXLAN_OPTION}
     if obj.transport is NetworkTransport.ENCRYPTED and not asks_encryption(options):
         options[ENCRYPTED_OPTION] = "true"
     return options

@@ -140,8 +140,9 @@ async def create(request: web.Request) -> web.StreamResponse:
     spec = to_network_spec(sent.value)
     if await conflicts_with_engine_network(backend, spec):
         raise name_taken_error(name)
-    network = await control.fetch(calls.CREATE_NETWORK, pb.CreateRequest(spec=encode_spec(spec)))
-    return json_response({"Id": network.id, "Warning": "; ".join(sent.warnings)}, 201)
+    warnings = list(sent.warnings)
+    network = await control.fetch(calls.CREATE_NETWORK, pb.CreateRequest(spec=encode_spec(spec)), warnings.append)
+    return json_response({"Id": network.id, "Warning": "; ".join(warnings)}, 201)
 
 
 def name_taken_error(name: str) -> AlreadyExists:

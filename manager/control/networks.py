@@ -14,7 +14,7 @@ from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.control.validate.networks import check_network
+from pyswarm.manager.control.validate.networks import check_network, option_warnings
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.isolation import with_isolation
@@ -60,7 +60,7 @@ class NetworkControl(ControlHandlers):
         network_id = new_id()
 
         built = await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
-        return object_reply(self._store.view.networks.get(network_id) or built)
+        return object_reply(self._store.view.networks.get(network_id) or built, option_warnings(spec))
 
     @handles(calls.REMOVE_NETWORK)
     async def remove(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:

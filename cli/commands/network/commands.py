@@ -128,7 +128,9 @@ def create(
         "Options": pairs(opt),
         "Labels": pairs(label),
     }
-    emit(client.post("/networks/create", body)["Id"])
+    created = client.post("/networks/create", body)
+    emit(created["Id"])
+    warn(None, [created["Warning"]] if created.get("Warning") else [])
     warn_of_labels(pairs(label), "network")
     if driver == "bridge" and (
         ignored := sorted(pairs(opt).keys() & {"encrypted", "transport", "isolate", "shared"})

@@ -1,5 +1,7 @@
 """Checks the spec of a network, without looking at the cluster. Pure."""
 
+from difflib import get_close_matches
+
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.isolation_options import ISOLATION_OPTIONS, asked_mode, asked_shared
 from pyswarm.common.docker.object_names import check_network_name
@@ -8,11 +10,15 @@ from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import NetworkSpec
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.validate.refusals import unsupported
-from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTION, MTU_OPTIONS
+from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTIONS
 from pyswarm.manager.resources.allocator.transports import TRANSPORT_OPTION, choose_transport
 
 # ``docker_gwbridge`` is the engines' own bridge, through which containers of tasks reach other networks.
 _PREDEFINED_NETWORKS = ("bridge", "host", "none", "default", "ingress", "docker_gwbridge")
+#: The options that protect a network's traffic or choose its path.
+_OWN_OPTIONS = (ENCRYPTED_OPTION, TRANSPORT_OPTION, *ISOLATION_OPTIONS)
+#: The longest text that may be a misspelling of one of these options.
+_MAX_MISSPELLED_CHARS = 16
 
 
 def check_network(spec: NetworkSpec) -> None:
@@ -31,14 +37,26 @@ def check_network(spec: NetworkSpec) -> None:
     asked_mode(spec.options)
     asked_shared(spec.options)
     for key, value in spec.options.items():
-        if key in (ENCRYPTED_OPTION, TRANSPORT_OPTION, *ISOLATION_OPTIONS):
-            continue
-        if key not in MTU_OPTIONS:
-            raise unsupported(
-                f"the network option {excerpt(key)} is",
-                f": encrypted, transport, isolate, shared and {MTU_OPTION} are",
-            )
-        if not is_number(value) or len(value) > 5 or not MIN_MTU <= int(value) <= MAX_MTU:
-            raise InvalidArgument(
-                f"invalid {key} {excerpt(value)}: it must be a number from {MIN_MTU} to {MAX_MTU}"
-            )
+        if key in MTU_OPTIONS:
+            _check_mtu(key, value)
+        elif key not in _OWN_OPTIONS:
+            _refuse_misspelling(key)
+
+
+def _check_mtu(key: str, value: str) -> None:
+    if not is_number(value) or len(value) > 5 or not MIN_MTU <= int(value) <= MAX_MTU:
+        raise InvalidArgument(f"invalid {key} {excerpt(value)}: it must be a number from {MIN_MTU} to {MAX_MTU}")
+
+
+def _refuse_misspelling(key: str) -> None:
+    """Raises InvalidArgument for an unknown option that resembles one of ``_OWN_OPTIONS``. Ignoring it would leave
+    a network unencrypted or open against the user's will.
+    """
+    if len(key) <= _MAX_MISSPELLED_CHARS and (meant := get_close_matches(key.lower(), _OWN_OPTIONS, 1, 0.7)):
+        raise InvalidArgument(f"unknown network option {excerpt(key)}: did you mean {meant[0]}?")
+
+
+def option_warnings(spec: NetworkSpec) -> list[str]:
+    """Returns a warning if a network has options that have no effect. Docker Swarm accepts any option."""
+    ignored = ", ".join(key for key in spec.options if key not in (*_OWN_OPTIONS, *MTU_OPTIONS))
+    return [f"these options have no effect on an overlay network: {excerpt(ignored)}"] if ignored else []

@@ -39,8 +39,6 @@ def _check_templating(driver: Driver | None) -> None:
         return
     if driver.name != "golang":
         raise InvalidArgument(f'invalid template driver "{excerpt(driver.name)}": golang is the only one there is')
-    if driver.options:
-        raise InvalidArgument("the template driver golang takes no options")
 
 
 def check_file_update(old: SecretSpec | ConfigSpec, new: SecretSpec | ConfigSpec) -> None:

@@ -6,7 +6,10 @@ from typing import Any, NamedTuple
 
 import aiohttp
 from lab.names import REPOSITORY
+from support.stack_world import stack_world
 from support.user_api import serving_users
+
+from pyswarm.gateway.docker_json.views import VXLAN_OPTION
 
 Json = dict[str, Any]
 
@@ -37,7 +40,7 @@ def refusals() -> Iterator[Refusal]:
     yield network("driver macvlan", "Driver", Driver="macvlan", Scope="swarm")
     yield network("ConfigFrom", "ConfigFrom", ConfigFrom={"Network": "other"})
     yield network("ConfigOnly", "ConfigOnly", ConfigOnly=True)
-    yield network("vxlanid_list", "Options", Options={"com.docker.network.driver.overlay.vxlanid_list": "5000"})
+    yield network("did you mean", "Options", Options={"encrypt": "true"})
     yield network("encrypted", "Options", Options={"encrypted": "maybe"})
     yield network("EnableIPv6", "EnableIPv6", EnableIPv6=True)
     yield network("EnableIPv4", "EnableIPv4", EnableIPv4=False)
@@ -83,3 +86,15 @@ async def test_the_manual_lists_what_is_refused(tmp_path: Path) -> None:
             assert response.status == 400, answer
             assert refusal.error in answer
             assert f"`{refusal.field}`" in page
+
+
+async def test_a_network_is_created_from_what_inspect_has_shown_for_another(tmp_path: Path) -> None:
+    async with stack_world(tmp_path) as world:
+        shown = (await world.admin("GET", "/networks/shared")).json
+        copy = {**shown, "Name": "copy", "IPAM": None, "Options": {**shown["Options"], "dsr": ""}}
+        created = await world.admin("POST", "/networks/create", copy)
+        assert created.status == 201
+        assert created.json["Warning"].endswith(f"have no effect on an overlay network: {VXLAN_OPTION}, dsr")
+        options = (await world.admin("GET", "/networks/copy")).json["Options"]
+        assert options.keys() == {VXLAN_OPTION, "dsr"}
+        assert options[VXLAN_OPTION] != shown["Options"][VXLAN_OPTION]

@@ -219,11 +219,8 @@ NETWORKS: list[tuple[NetworkSpec, str]] = [
         'invalid network name "a/b": only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 63 characters at most',
     ),
     (network(driver="macvlan"), 'the network driver "macvlan" is not supported by this version of pyswarm'),
-    (
-        network(options={"parent": ""}),
-        "the network option parent is not supported by this version of pyswarm: "
-        "encrypted, transport, isolate, shared and com.docker.network.driver.mtu are",
-    ),
+    (network(options={"Encrypt": ""}), "unknown network option Encrypt: did you mean encrypted?"),
+    (network(options={"isolation": "on"}), "unknown network option isolation: did you mean isolate?"),
     (
         network(options={"com.docker.network.driver.mtu": "\u0661\u0664\u0660\u0660"}),
         "invalid com.docker.network.driver.mtu \u0661\u0664\u0660\u0660: it must be a number from 576 to 65535",
