@@ -2,9 +2,8 @@
 
     file = magic, length, head, encrypted backup
 
-The passphrase is one that an operator chose, the unlock key of a swarm with autolock, or the swarm's recovery key,
-which opens all backups that the swarm saves by itself. The unencrypted header ``head`` says which, as a file may
-be needed years later.
+The passphrase is one that an operator chose, the unlock key of a swarm with autolock, or the swarm's recovery key.
+The unencrypted header ``head`` says which, as a file may be needed years later.
 """
 
 import os
@@ -37,7 +36,7 @@ class EncryptionHeader(msgspec.Struct, frozen=True):
     opened_by: OpenedBy
     made_at_s: Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]
     salt: bytes
-    #: The swarm's ID in a daily backup, by which a host finds its key for the file.
+    #: The swarm's ID in a daily backup, and with the recovery key. By it, a host finds its key for the file.
     cluster_id: str = ""
 
 

@@ -87,7 +87,7 @@ async def recovery_key(request: web.Request) -> web.Response:
 
 
 async def known_recovery_key(request: web.Request) -> web.Response:
-    """Returns the recovery key for a daily backup, or an empty key if nobody has been shown it yet."""
+    """Returns the recovery key for a backup of the swarm, or an empty key if nobody has been shown it yet."""
     control = await request.app[BACKEND].control()
     return json_response({"RecoveryKey": (await control.call(calls.READ_KNOWN_RECOVERY_KEY, pb.Empty())).key})
 

@@ -79,7 +79,7 @@ class BackupStoreControl(ControlHandlers):
 
     @handles(calls.READ_KNOWN_RECOVERY_KEY)
     async def known_recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
-        """Returns the recovery key for a daily backup, or an empty key if nobody has been shown it yet."""
+        """Returns the recovery key for a backup of the swarm, or an empty key if nobody has been shown it yet."""
         await self._raft.read_barrier()
         known = stores_of(self._store.view)
         return pb.RecoveryKey(key=known.recovery_key if known.is_key_known else "")

@@ -107,11 +107,19 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "daily-backup-in-clear-text",
-        "the daily backup is encrypted once the key has been shown",
-        "_key_of_backup",
-        "if daily:",
-        "if False:",
+        "each backup of the swarm is encrypted once the key has been shown",
+        "swarms_backup_key",
+        'if answer["RecoveryKey"] else',
+        "if False else",
         _DAILY_API,
+    ),
+    safeguard(
+        "undo-keeps-its-key",
+        "an undo has its backup encrypted, and shows the key",
+        "GoingBack._back_up_swarm",
+        "will_show=True",
+        "will_show=False",
+        "unit/cli/provision/test_takeover_steps.py::test_an_undo_shows_the_key_of_its_backup",
     ),
     safeguard(
         "daily-files-with-unseen-key",

@@ -175,6 +175,8 @@ class FakeControl(FakeServices, FakeVolumes):
             case calls.UPDATE_CLUSTER:
                 fields = {field.name: value for field, value in asked.ListFields()}
                 result = await self.update_cluster(**fields | {"spec": _decoded(asked.spec, ClusterSpec)})
+            case calls.READ_KNOWN_RECOVERY_KEY:
+                pass  # Nobody has been shown the key.
             case _:
                 raise NotImplementedError(call.name)
         return result

@@ -91,6 +91,7 @@ class Site:
         self.saved_logs: set[str] = set()
         #: The content of every host's ``daemon.json``.
         self.engine_settings: dict[str, object] = {}
+        self.unlock_key = ""
         self.owners: dict[str, str] = {}
         #: The replicas that have started without their data; None if that fails the test.
         self.strays: list[tuple[str, int]] | None = None
@@ -196,6 +197,9 @@ class _Api:
             "/secrets": [],
             "/configs": [],
             "/pyswarm/volumes": {"Volumes": []},
+            "/swarm/unlockkey": {"UnlockKey": self._site.unlock_key},
+            "/pyswarm/recovery-key": {"RecoveryKey": "PYSWARM-RECOVERY-1-KEY"},
+            "/pyswarm/recovery-key/known": {"RecoveryKey": ""},
             "/pyswarm/status": {},
             "/pyswarm/networks/check": {},
             **{f"/nodes/{key}": each for key, each in swarm.nodes.items()},

@@ -63,7 +63,7 @@ def _print_warnings(stores: list[dict[str, Any]]) -> None:
 def key(client: Client, quiet: bool) -> None:
     """Print the recovery key, which opens every backup of this swarm.
 
-    From then on, the key encrypts the managers' daily backups too, so keep it outside the swarm.
+    From then on, the key encrypts the files of 'pyswarm swarm backup' too, so keep it outside the swarm.
     """
     text = client.get("/pyswarm/recovery-key")["RecoveryKey"]
     if quiet:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from pyswarm.cli.api.backup_key import swarms_backup_key
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.swarm.commands import print_join_command
 from pyswarm.cli.commands.swarm.lock import print_unlock_command
@@ -16,7 +17,7 @@ from pyswarm.cli.commands.user import print_users
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input, with_line_feeds
-from pyswarm.cli.shared.output import emit, warn
+from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.cli.shared.output_files import write_file
 from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup, head_of
 from pyswarm.common.backupstores.daily_backups import FILE_NAME, BackupKey, encrypt_clear_files
@@ -30,6 +31,11 @@ from pyswarm.common.system.text_files import is_utf16
 
 _PASSPHRASE = click.option("--passphrase-file", metavar="FILE", help="File with a passphrase for the backup")
 _BYTE_ORDER_MARK = "\ufeff"
+_NEEDED_KEYS = {
+    "passphrase": "the passphrase",
+    "unlock key": "the unlock key of this moment, which 'pyswarm swarm unlock-key' prints",
+    "recovery key": "the recovery key, which 'pyswarm backup key' prints",
+}
 
 
 def name_at(moment: datetime) -> str:
@@ -64,9 +70,9 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     """Save the swarm to a file, which 'pyswarm swarm restore' reads.
 
     To be run on a manager. The file has services, tasks, networks, nodes, secrets and configs, tokens and the CA's
-    key. Guard it: all of that is in clear text, unless you give a passphrase or the swarm locks its managers. Then
-    the unlock key of this moment opens the file. Otherwise, a daily backup is encrypted with the recovery key,
-    once that key has been shown. Data in volumes is not in the file.
+    key. It is encrypted with the passphrase if you give one, or else with the unlock key of this moment if the
+    swarm locks its managers, or else with the recovery key. Until 'pyswarm backup key' has shown that key, the
+    file is in clear text. Data in volumes is not in the file.
     """
     target = Path(path)
     in_folder = path != "-" and strict_path.is_dir(target)
@@ -78,17 +84,14 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
         raise UsageError("a backup cannot be written to a terminal: give a file, or use '|'")
     client.host.announce()
     content, now = _received(client), datetime.now(UTC)
-    cluster_id = head_of(content).cluster_id if daily else ""
-    if (key := _key_of_backup(client, passphrase_file, daily=daily)) is not None:
-        content = encrypt_backup(content, key.text, key.kind, now.timestamp(), cluster_id)
+    cluster_id = head_of(content).cluster_id
+    if (key := _key_of_backup(client, passphrase_file)) is not None:
+        # By the ID, a host finds its own copy of the recovery key, and its daily backups.
+        named_id = cluster_id if daily or key.kind == "recovery key" else ""
+        content = encrypt_backup(content, key.text, key.kind, now.timestamp(), named_id)
     if path == "-":
-        try:
-            sys.stdout.buffer.write(content)
-            sys.stdout.buffer.flush()
-        except BrokenPipeError:
-            raise
-        except OSError as exc:
-            raise CliError(f"cannot write the backup: {exc.strerror}") from exc
+        _write_to_stdout(content)
+        _name_key(key)
         return
     if in_folder:
         target /= name_at(now)
@@ -104,25 +107,37 @@ def backup(client: Client, path: str, passphrase_file: str | None, keep: int | N
     if daily:
         client.post("/pyswarm/swarm/backup/daily", None, directory=str(target.parent.resolve()))
     emit(str(target))
+    _name_key(key)
 
 
-def _key_of_backup(client: Client, passphrase_file: str | None, *, daily: bool) -> BackupKey | None:
-    """Returns the key that encrypts a backup: the passphrase in the file, or else the swarm's unlock key, or else
-    for a daily backup the recovery key if it has been shown. Returns None if there is no such key.
+def _write_to_stdout(content: bytes) -> None:
+    try:
+        sys.stdout.buffer.write(content)
+        sys.stdout.buffer.flush()
+    except BrokenPipeError:
+        raise
+    except OSError as exc:
+        raise CliError(f"cannot write the backup: {exc.strerror}") from exc
+
+
+def _key_of_backup(client: Client, passphrase_file: str | None) -> BackupKey | None:
+    """Returns the key that encrypts a backup: the passphrase in the file, or else the swarm's own key. Returns
+    None if there is no such key.
     """
-    if passphrase_file is not None:
-        if not (given := _without_mark(_passphrase_in(passphrase_file))):
-            raise CliError(f"{passphrase_file} is empty")
-        return BackupKey("passphrase", given)
-    if unlock_key := client.get("/swarm/unlockkey")["UnlockKey"]:
-        return BackupKey("unlock key", unlock_key)
-    if daily:
-        if recovery_key := client.get("/pyswarm/recovery-key/known")["RecoveryKey"]:
-            return BackupKey("recovery key", recovery_key)
-        warn(
-            None, ["this backup is in clear text, as nobody has saved the recovery key: run 'pyswarm backup key'"]
-        )
-    return None
+    if passphrase_file is None:
+        return swarms_backup_key(client)
+    if not (given := _without_mark(_passphrase_in(passphrase_file))):
+        raise CliError(f"{passphrase_file} is empty")
+    return BackupKey("passphrase", given)
+
+
+def _name_key(key: BackupKey | None) -> None:
+    """Says on standard error which key a new backup needs, or warns that the backup is in clear text."""
+    if key is None:
+        reason = "this backup is in clear text, as nobody has saved the recovery key"
+        warn(None, [f"{reason}: run 'pyswarm backup key' to have later backups encrypted"])
+    else:
+        note(f"The backup is encrypted. To restore it, you need {_NEEDED_KEYS[key.kind]}.")
 
 
 def _decrypted(content: bytes, name: str, passphrase_file: str | None) -> bytes:
@@ -223,9 +238,9 @@ def restore(
     """Start a swarm again from a backup, with this node as its only manager.
 
     To be run on a host that is in no swarm, and only when no manager of the swarm is left. If the file is
-    encrypted, it asks for the passphrase, or for the unlock key that the swarm had when the backup was made. For
-    a daily backup it asks for the recovery key, unless this host has kept that key as a manager. From
-    a backup store it takes the newest backup, and asks for the recovery key.
+    encrypted, it asks for the passphrase, for the unlock key that the swarm had when the backup was made, or for
+    the recovery key, unless this host has kept that key as a manager. From a backup store it takes the newest
+    backup, and asks for the recovery key.
     """
     given = {
         "advertise-addr": advertise_addr,
@@ -260,8 +275,8 @@ def restore(
 
 
 def _restore_from_file(client: Client, path: str, key_file: str | None, query: dict[str, str]) -> str:
-    """Restores the swarm from a file, and returns the node's ID. Without ``key_file``, a daily backup first goes
-    to the daemon as it is, because the host may have its key.
+    """Restores the swarm from a file, and returns the node's ID. Without ``key_file``, a backup that needs the
+    recovery key first goes to the daemon as it is, because the host may have that key.
     """
     try:
         content = read_input(path, MAX_BACKUP_BYTES)
@@ -279,7 +294,7 @@ def _restore_from_file(client: Client, path: str, key_file: str | None, query: d
 
 
 def _host_may_have_key(content: bytes) -> bool:
-    """Returns whether the content is a daily backup that is encrypted with the recovery key."""
+    """Returns whether the content is encrypted with the recovery key, and names its swarm."""
     try:
         header = encryption_header_of(content)
     except InvalidArgument:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.cli.api.backup_key import swarms_backup_key
 from pyswarm.cli.api.types.objects import NetworkSpec
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision.health import wait_while
@@ -39,7 +40,7 @@ from pyswarm.cli.provision.takeover.secrets import remove_reader
 from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
 from pyswarm.cli.provision.takeover.taking_over import pause_docker_swarm
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
-from pyswarm.cli.shared.output import note, warn
+from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.common.text import abridged
 
 GOSSIP_PORT = "7946/tcp"
@@ -94,9 +95,7 @@ class GoingBack:
         journal = self._journal
         steps = steps_back(journal.record)
         if Step.HALT in steps and self._answers():
-            name = f"before-undo-{datetime.now(UTC):%Y%m%d-%H%M%S}.backup"
-            (path,) = on_each([journal.manager], lambda machine: machine.back_up_swarm(name))
-            note(f"saved a backup of the swarm as {path} on {journal.manager.name}")
+            self._back_up_swarm()
         methods: dict[Step, Callable[[], None]] = {
             Step.FREEZE: self._freeze,
             Step.HALT: self._halt,
@@ -107,6 +106,17 @@ class GoingBack:
         }
         journal.run(steps, methods)
         journal.each(lambda machine, _: machine.forget())
+
+    def _back_up_swarm(self) -> None:
+        """Saves an encrypted backup of the new swarm on a manager, and shows its key, as the swarm will be gone."""
+        manager = self._journal.manager
+        key = swarms_backup_key(manager.swarm, will_show=True)
+        name = f"before-undo-{datetime.now(UTC):%Y%m%d-%H%M%S}.backup"
+        (path,) = on_each([manager], lambda machine: machine.back_up_swarm(name))
+        note(f"saved a backup of the swarm as {path} on {manager.name}")
+        if key is not None:
+            emit(f"Keep the swarm's {key.kind}, which opens that backup. No command shows it after the undo:")
+            emit(f"\n    {key.text}\n")
 
     def _hosts(self) -> dict[str, HostContents]:
         contents = self._journal.each(lambda machine, _: contents_of(machine))

@@ -220,8 +220,10 @@ def test_the_keys_of_a_manager_and_of_a_daily_backup_open_nothing_new(
     wait_until(lambda: served(swarm, DOMAIN) not in (b"", successor), 60, "the new account key renews")
     page.run("pyswarm domain renew")
     wait_until(lambda: served(swarm, PRIVATE_DOMAIN) not in (b"", old_private), 60, "the domain has a new key")
+    (swarm.directory / "passphrase.txt").write_text("a new passphrase")
     page.run("pyswarm swarm backup")
-    _, saved = state_of(decode_backup((swarm.directory / "swarm.backup").read_bytes(), "backup"), SystemClock())
+    renewed = decrypt_backup((swarm.directory / "swarm.backup").read_bytes(), "a new passphrase")
+    _, saved = state_of(decode_backup(renewed, "backup"), SystemClock())
     assert saved.root_ca_key != held.root_ca_key
     with on_switch(swarm):
         assert account_of(ca, saved.https_keys.acme_account_key) == account

@@ -11,7 +11,7 @@ from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_back
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
-from pyswarm.common.security.encrypted_backup import decrypt_backup
+from pyswarm.common.security.encrypted_backup import decrypt_backup, encryption_header_of
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
@@ -45,7 +45,7 @@ async def test_the_daily_backup_is_encrypted_from_the_moment_that_the_key_has_be
     (key := tmp_path / "recovery.key").write_text((await api.pyswarm("backup", "key", "-q"))[1])
     assert ADVICE not in (await api.pyswarm("status"))[1]
     code, made, warning = await api.pyswarm("swarm", "backup", "--daily", str(directory))
-    assert (code, warning) == (0, "")
+    assert (code, "you need the recovery key" in warning) == (0, True)
     for file in (older, Path(made.strip())):
         assert b"secret" not in file.read_bytes()
         assert decrypt_backup(file.read_bytes(), key.read_text().strip()) == CLEAR
@@ -60,6 +60,30 @@ async def test_the_daily_backup_is_encrypted_from_the_moment_that_the_key_has_be
     assert "in a file that --recovery-key-file names" in (await api.pyswarm("swarm", "restore", str(older)))[2]
     await api.pyswarm("swarm", "restore", "--recovery-key-file", str(key), str(older))
     assert received == [older.read_bytes(), CLEAR]
+
+
+async def test_a_backup_that_the_user_makes_is_encrypted_too(api: UserApi, tmp_path: Path) -> None:
+    file, passphrase = tmp_path / "swarm.backup", tmp_path / "passphrase"
+
+    async def back_up(*options: str) -> str:
+        code, made, said = await api.pyswarm("swarm", "backup", *options, str(file))
+        assert (code, made) == (0, f"{file}\n")
+        return said
+
+    assert "in clear text" in await back_up()
+    assert file.read_bytes() == CLEAR
+
+    key = (await api.pyswarm("backup", "key", "-q"))[1].strip()
+    assert "you need the recovery key" in await back_up()
+    assert b"secret" not in file.read_bytes()
+    assert decrypt_backup(file.read_bytes(), key) == CLEAR
+    header = encryption_header_of(file.read_bytes())
+    assert header is not None
+    assert header.cluster_id == "c1"
+
+    passphrase.write_text("correct horse")
+    assert "you need the passphrase" in await back_up("--passphrase-file", str(passphrase))
+    assert decrypt_backup(file.read_bytes(), "correct horse") == CLEAR
 
 
 async def test_a_node_hears_only_of_the_backup_of_another_manager_that_is_connected() -> None:

@@ -405,3 +405,15 @@ def test_the_logs_are_saved_before_docker_swarm_stops_its_tasks() -> None:
     task_ids = {task["ID"] for task in site.docker.tasks}
     take_over(site.machines)
     assert site.saved_logs == task_ids
+
+
+@pytest.mark.parametrize(("unlock_key", "kind"), [("", "recovery key"), ("SWMKEY-1-KEY", "unlock key")])
+def test_an_undo_shows_the_key_of_its_backup(
+    unlock_key: str, kind: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    site = Site()
+    take_over(site.machines)
+    site.unlock_key = unlock_key
+    undo(site.machines)
+    shown = capsys.readouterr().out.partition(f"Keep the swarm's {kind}")[2]
+    assert shown.splitlines()[2].strip() == (unlock_key or "PYSWARM-RECOVERY-1-KEY")
