@@ -4,6 +4,7 @@ The overlay keeps this host's part of the cluster's networks equal to the desire
 passed on to the parts that it concerns, which `overlay.parts` builds.
 """
 
+import asyncio
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
@@ -23,6 +24,7 @@ from pyswarm.overlay.enginerules.plan import EngineContainer, EnginePort
 from pyswarm.overlay.enginerules.service import EngineView
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.firewall.iptables import listed_filter
 from pyswarm.overlay.host.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.host.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
 from pyswarm.overlay.host.hostroutes import host_routes
@@ -322,6 +324,10 @@ class Overlay:
         empty means all.
         """
         return await self._parts.selfcheck.check(network_ids)
+
+    async def filter_rules(self) -> bytes:
+        """Returns this host's table ``filter``, as ``iptables -S`` prints it. Raises OverlayError."""
+        return (await asyncio.to_thread(listed_filter)).encode(errors="surrogateescape")
 
     def last_paths(self) -> ProbedPaths:
         """Returns how each other host answered this host's last pings, with this host's own network faults, such

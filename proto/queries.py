@@ -127,6 +127,8 @@ REMOVE_IMAGES = Query("image.remove", list[str], _EMPTY)
 
 CHECK_NETWORKS = Query("network.check", NetworkCheckQuery, NodeReport)
 NETWORK_PATHS = Query("network.paths", _EMPTY, ProbedPaths)
+#: The reply is the host's table ``filter``, as ``iptables -S`` prints it.
+FILTER_RULES = Query("network.rules", _EMPTY, bytes)
 #: The second of these two takes the IDs of networks.
 ISOLATE_NETWORK = Query("network.isolate", IsolationOrder, _EMPTY)
 LIST_REFUSALS = Query("network.refusals", list[str], list[HostRefusals])

@@ -126,6 +126,10 @@ class DataPlane(Protocol):
         """
         ...
 
+    async def filter_rules(self) -> bytes:
+        """Returns this host's table ``filter``, as ``iptables -S`` prints it."""
+        ...
+
     async def let_in(self, client_id: str, egress_addr: str) -> None:
         """Forwards published ports to the container of the task ``client_id`` at ``egress_addr``, its address on
         ``docker_gwbridge``. Returns after the attempt to apply that in the kernel.
@@ -191,6 +195,7 @@ def register_network_queries(
 
     handlers.register(queries.CHECK_NETWORKS, lambda query: check(query.networks))
     handlers.register(queries.NETWORK_PATHS, lambda _: overlay.last_paths())
+    handlers.register(queries.FILTER_RULES, lambda _: overlay.filter_rules())
     handlers.register(
         queries.ISOLATE_NETWORK, lambda order: overlay.confirm_isolation(order.network_id, order.isolation)
     )

@@ -1,7 +1,8 @@
 """The endpoints that ``compose up --move-in`` needs in order to take a project over from Docker Compose: a list of
-the hosts' containers and networks that pyswarm did not create, and an admin's access to any node's engine.
+the hosts' containers and networks that pyswarm did not create, and an admin's access to any node's engine and
+firewall rules.
 
-Both reach the engines of other nodes over the connections that the manager relays, as ``docker exec`` does.
+The engines of other nodes are reached over the connections that the manager relays, as ``docker exec`` does.
 """
 
 import asyncio
@@ -25,6 +26,8 @@ from pyswarm.gateway.auth.rights import USER, RoleRefused, may_use_engine
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.container_location import engine_of
 from pyswarm.gateway.docker_json.fields import convert, decode_json
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 #: How many engines are asked at once.
 _MAX_ASKED = 64
@@ -109,7 +112,15 @@ async def engine(request: web.Request) -> web.StreamResponse:
     return await backend.engine.forward(request, url, path=f"/{request.raw_path.partition('/engine/')[2]}")
 
 
+async def iptables(request: web.Request) -> web.Response:
+    """Returns the table ``filter`` of the node whose ID is in the path, as ``iptables -S`` prints it."""
+    control = await request.app[BACKEND].control()
+    rules = await control.call(calls.GET_HOST_RULES, pb.HostReportRequest(node=request.match_info["id"]))
+    return json_response({"Rules": rules.listing.decode(errors="replace")})
+
+
 ROUTES = (
     Route("POST", "/pyswarm/stacks/foreign", listing, "operator"),
+    Route("GET", "/pyswarm/nodes/{id}/iptables", iptables),
     *(Route(method, "/pyswarm/nodes/{id}/engine/{path:.+}", engine) for method in ("GET", "POST", "DELETE")),
 )

@@ -1,5 +1,5 @@
 """Answers ``pyswarm status``, which lists the swarm's problems, and ``pyswarm support``, which collects the hosts'
-diagnostic reports.
+diagnostic reports. Also passes a host's firewall rules on to ``compose up --move-in``.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.proto.control import calls
-from pyswarm.proto.queries import NODE_REPORT
+from pyswarm.proto.queries import FILTER_RULES, NODE_REPORT
 from pyswarm.proto.v1 import control_pb2 as pb
 
 #: How long a manager waits for the leader's status, before it answers from its own state. It waits longer by as
@@ -26,7 +26,7 @@ _LEADER_TIMEOUT_S = 4.0
 
 
 class StatusControl(ControlHandlers):
-    """Handles the calls for the status of the whole swarm, and for the diagnostic report of one host."""
+    """Handles the calls for the status of the whole swarm, and for the report and the firewall of one host."""
 
     def __init__(
         self,
@@ -47,6 +47,12 @@ class StatusControl(ControlHandlers):
         """
         node = self._store.view.nodes.find(request.node)
         return pb.HostReport(report=await self._queries.ask(node.id, NODE_REPORT, None, host_report.TIMEOUT_S))
+
+    @handles(calls.GET_HOST_RULES)
+    async def host_rules(self, request: pb.HostReportRequest, _context: HandlerContext) -> pb.HostRules:
+        """Asks a node for its host's iptables rules, and returns them."""
+        node = self._store.view.nodes.find(request.node)
+        return pb.HostRules(listing=await self._queries.ask(node.id, FILTER_RULES, None, host_report.TIMEOUT_S))
 
     @handles(calls.GET_STATUS, local=lambda _request: True)
     async def status(self, request: pb.Empty, context: HandlerContext) -> pb.ObjectReply:

@@ -138,6 +138,19 @@ def saved_rules(program: str = _PROGRAM) -> str:
     return done.stdout
 
 
+def listed_filter() -> str:
+    """Returns the table ``filter`` as ``iptables -S`` prints it, or only DOCKER-USER if iptables cannot read all
+    of that table. Returns an empty string if iptables is not installed. Blocking. Raises OverlayError.
+    """
+    if shutil.which(_PROGRAM) is None:
+        return ""
+    for arguments in (("-S",), ("-S", CHAIN)):
+        done = _run(_PROGRAM, *arguments)
+        if not done.returncode and _incompatible("filter") not in done.stdout:
+            return done.stdout
+    raise OverlayError(f"the host's rules cannot be read: {_reason(done)}")
+
+
 def filter_table(chains: Iterable[str], program: str) -> SavedTable:
     """Returns the table ``filter``. If iptables cannot read all of that table, the result has only FORWARD and
     those of ``chains`` that iptables can read. Blocking. Raises OverlayError, also if FORWARD cannot be read.

@@ -287,6 +287,9 @@ GET_NETWORK_PATHS = ObjectCall(
 GET_HOST_REPORT = Call(
     "GetHostReport", pb.HostReportRequest, pb.HostReport, READ, None, _REPORT_TIMEOUT_S, large_reply=True
 )
+GET_HOST_RULES = Call(
+    "GetHostRules", pb.HostReportRequest, pb.HostRules, READ, None, _REPORT_TIMEOUT_S, large_reply=True
+)
 CHECK_STACK = Call("CheckStack", pb.CheckStackRequest, pb.CheckStackReply, READ, None)
 STAGE_STACK = Call("StageStack", pb.StageStackRequest, pb.Empty, READ, None)
 FIND_HOSTS = ListCall("FindHosts", pb.FindHostsRequest, READ, None, _ALL_NODES_TIMEOUT_S, returns=HostAnswer)

@@ -286,6 +286,12 @@ class HostReport(_message.Message):
     report: bytes
     def __init__(self, report: _Optional[bytes] = ...) -> None: ...
 
+class HostRules(_message.Message):
+    __slots__ = ("listing",)
+    LISTING_FIELD_NUMBER: _ClassVar[int]
+    listing: bytes
+    def __init__(self, listing: _Optional[bytes] = ...) -> None: ...
+
 class UpdateNetworkRequest(_message.Message):
     __slots__ = ("ref", "isolate", "replaces_shared", "shared", "shared_add", "shared_rm")
     REF_FIELD_NUMBER: _ClassVar[int]

@@ -69,6 +69,26 @@ def test_a_project_moves_in_from_a_copy_that_has_no_data(cluster: Cluster, tmp_p
 
 
 @pytest.mark.long
+def test_a_port_that_the_servers_firewall_guards_needs_a_list_of_clients(cluster: Cluster, tmp_path: Path) -> None:
+    lab, model = cluster.lab, project("guarded", 18479)
+    rule = ("DOCKER-USER", "-p", "tcp", "-m", "conntrack", "--ctorigdstport", "18479", "-j", "DROP")
+    with compose_server(cluster, model, tmp_path) as server:
+        lab.sh(SERVER, "iptables", "-I", *rule)
+        try:
+            refused = server.compose(*MOVE_IN)
+            assert (refused.returncode, cluster.get("/services")) == (1, [])
+            assert f"the firewall of {SERVER} guards the port 18479/tcp of web" in refused.stdout
+            labels = {"services": {"web": {"deploy": {"labels": {"pyswarm.ports.allow": "192.0.2.7"}}}}}
+            (tmp_path / "compose.override.yaml").write_text(json.dumps(labels))
+            server.succeeds(*MOVE_IN)
+        finally:
+            lab.sh(SERVER, "iptables", "-D", *rule)
+        fetch = ("curl", "--silent", "--max-time", "2", f"http://{lab.ip('h3')}:18479")
+        wait_until(lambda: lab.sh("h3", *fetch, check=False).stdout, 20, "h3 has the port")
+        assert lab.sh("h1", *fetch, check=False).returncode
+
+
+@pytest.mark.long
 def test_the_data_is_backed_up_and_outlasts_down_and_a_new_build(cluster: Cluster, tmp_path: Path) -> None:
     with compose_server(cluster, project("again", 18472), tmp_path) as server:
         assert "WARNING: not all data" not in server.succeeds(*MOVE_IN)

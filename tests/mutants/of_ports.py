@@ -77,4 +77,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "if False:",
         "gateway/test_kept_options.py::test_a_port_does_not_open_when_both_of_its_numbers_change",
     ),
+    safeguard(
+        "guarded-port-moves-in",
+        "a project does not move in while only its server's firewall guards a port",
+        "guarding_rule",
+        "if not _drops_before_accepting(steps):",
+        "if True:",
+        "unit/cli/deploy/test_move_in_ports.py::test_a_rule_that_guards_a_port_is_an_obstacle",
+    ),
 )

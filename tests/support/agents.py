@@ -193,6 +193,9 @@ class RememberingOverlay:
     def last_paths(self) -> ProbedPaths:
         return self.paths
 
+    async def filter_rules(self) -> bytes:
+        return b""
+
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
         self.proxy_configurations.append((settings, certificates))
 

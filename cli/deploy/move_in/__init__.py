@@ -4,5 +4,5 @@
 ``survey/`` finds the project, ``plan/`` says what will change, and ``old_project/`` stops and restores what Docker
 Compose has made. ``record.py`` stores the data locations and settings that the project keeps, which later commands
 such as ``up``, ``build`` and ``run`` apply to the Compose files. ``guard.py`` keeps a plain ``up`` from starting
-beside Docker Compose.
+beside Docker Compose. ``docker_user.py`` reads the admin's firewall rules, also for a Docker Swarm's takeover.
 """

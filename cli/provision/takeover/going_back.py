@@ -108,7 +108,7 @@ class GoingBack:
         journal.each(lambda machine, _: machine.forget())
 
     def _back_up_swarm(self) -> None:
-        """Saves an encrypted backup of the new swarm on a manager, and shows its key, as the swarm will be gone."""
+        """Saves an encrypted backup of the new swarm on a manager, and shows its key while that swarm exists."""
         manager = self._journal.manager
         key = swarms_backup_key(manager.swarm, will_show=True)
         name = f"before-undo-{datetime.now(UTC):%Y%m%d-%H%M%S}.backup"

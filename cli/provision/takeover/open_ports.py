@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 from typing import Any
 
-from pyswarm.cli.provision.takeover import docker_user
-from pyswarm.cli.provision.takeover.docker_user import MeshPaths, MeshPort
+from pyswarm.cli.deploy.move_in import docker_user
+from pyswarm.cli.deploy.move_in.docker_user import ANY_SUBNET, MeshPaths, MeshPort, bridge_of, subnet_of
 from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, Survey
 from pyswarm.cli.provision.takeover.journal import on_each
 from pyswarm.cli.provision.takeover.machine import Machine
@@ -24,8 +24,6 @@ command -v iptables >/dev/null || exit 0
 rules=$(iptables -w 5 -S 2>/dev/null) || rules=$(iptables -w 5 -S {docker_user.CHAIN})
 printf %s "$rules" | base64
 """
-#: Stands for a subnet that is not known, so that any rule with an address may match.
-_ANY_SUBNET = IPv4Network("0.0.0.0/0")
 
 
 def port_obstacles(machines: Sequence[Machine], survey: Survey, inventory: Inventory) -> list[str]:
@@ -88,20 +86,15 @@ def _renaming_obstacles(listing: str, paths: MeshPaths, standalone: Iterable[Map
 
 
 def _paths(egress: Mapping[str, Any], inventory: Inventory) -> MeshPaths:
-    subnet = _subnet(egress)
+    subnet = subnet_of(egress)
     sandbox = ((egress.get("Containers") or {}).get("ingress-sbox") or {}).get("IPv4Address", "").partition("/")[0]
     return MeshPaths(
-        bridge=(egress.get("Options") or {}).get("com.docker.network.bridge.name") or f"br-{egress['Id'][:12]}",
+        bridge=bridge_of(egress),
         bridge_subnet=subnet,
         sandbox=IPv4Network(sandbox) if sandbox else subnet,
-        ingress_subnet=next((_subnet(spec) for spec in inventory.networks if spec.get("Ingress")), _ANY_SUBNET),
+        ingress_subnet=next((subnet_of(spec) for spec in inventory.networks if spec.get("Ingress")), ANY_SUBNET),
         has_other_hosts=len(inventory.members) > 1,
     )
-
-
-def _subnet(network: Mapping[str, Any]) -> IPv4Network:
-    subnets = (config.get("Subnet") or "" for config in (network.get("IPAM") or {}).get("Config") or ())
-    return next((IPv4Network(subnet, strict=False) for subnet in subnets if "." in subnet), _ANY_SUBNET)
 
 
 def _mesh_ports(services: Iterable[MovedService]) -> list[MeshPort]:

@@ -9,7 +9,8 @@ QUERIES = [value for value in vars(queries).values() if isinstance(value, Query)
 RELEASED_QUERIES = """
 bind.inspect container.listeners container.signal engine.link exec.signal image.architectures image.digest
 image.fetch image.find image.give image.inventory image.list image.prune image.push image.remove image.save
-image.volumes job.run network.check network.isolate network.paths network.refusals node.ping node.proofs
+image.volumes job.run network.check network.isolate network.paths network.refusals network.rules
+node.ping node.proofs
 node.report path.inspect path.mark-moved repository.request trash.list trash.purge trash.undelete usage.read
 volume.compare volume.foreign-use volume.grow volume.keeper-fault volume.list volume.prune
 volume.remove volume.synchronous

@@ -16,6 +16,7 @@ from pyswarm.cli.deploy.move_in.guard import query_of, require_no_writers
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, requested_ports
 from pyswarm.cli.deploy.move_in.old_project.bridges import require_replaceable
+from pyswarm.cli.deploy.move_in.plan.guarded_ports import require_no_guarded_port
 from pyswarm.cli.deploy.move_in.plan.images import Pin, choose_pin, name_images, spread_image, with_pins
 from pyswarm.cli.deploy.move_in.survey.find import FoundProject
 from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache
@@ -102,6 +103,7 @@ def plan_move(client: Client, found: FoundProject, project: Project, translation
     """
     require_no_writers(found.hosts, query_of(translation), project.model["services"])
     require_replaceable(found.server, project.name, found.move.bridges)
+    require_no_guarded_port(client, found, translation.stack)
     all_images, registries = client.get("/pyswarm/images")["Images"], ImageResolver(client)
     pins = {}
     services = dict(project.model["services"])

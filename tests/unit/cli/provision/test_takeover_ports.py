@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from support.takeover_model import Site, service
 
-from pyswarm.cli.provision.takeover.docker_user import MeshPaths, MeshPort, Review, review
+from pyswarm.cli.deploy.move_in.docker_user import MeshPaths, MeshPort, Review, review
 from pyswarm.cli.provision.takeover.inventory import make_inventory
 from pyswarm.cli.provision.takeover.open_ports import host_obstacles, smtp_obstacles
 from pyswarm.cli.provision.takeover.record import Inventory

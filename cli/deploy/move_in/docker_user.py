@@ -1,5 +1,6 @@
-"""Finds the admin's iptables rules that would treat the routing mesh differently after a takeover, and writes the
-rules that mean the same in both swarms. Pure.
+"""Reads the admin's iptables rules before a move. For a project of Docker Compose, it finds a rule that guards a
+port. For a Docker Swarm, it finds the rules that would treat the routing mesh differently after a takeover, and
+writes the rules that mean the same in both swarms. Pure.
 
 The chain DOCKER-USER sees a packet after its destination was translated, and the two swarms translate differently:
 
@@ -17,7 +18,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from ipaddress import IPv4Address, IPv4Network
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pyswarm.overlay.firewall.iptables_text import lines_of, listed_table, words_of
 from pyswarm.overlay.types.names import EGRESS_BRIDGES, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
@@ -25,6 +26,8 @@ from pyswarm.overlay.types.names import EGRESS_BRIDGES, ENCRYPTED_DEVICE, ENTRY_
 CHAIN = "DOCKER-USER"
 #: The devices that pyswarm's guards know as the bridge of ``docker_gwbridge``.
 GUARDED_BRIDGES = EGRESS_BRIDGES
+#: Stands for a subnet that is not known, so that any rule with an address may match.
+ANY_SUBNET = IPv4Network("0.0.0.0/0")
 #: Exempts the connections that another host has admitted to the mesh. No connection has this mark in Docker Swarm.
 _FROM_OTHER_HOST = f"-m connmark --mark {ORIGIN_MARK:#x}/{ORIGIN_MARK:#x} -j RETURN"
 _OUTSIDE_MESH = f"-m connmark ! --mark {ENTRY_MARK:#x}/{ENTRY_MARK:#x}"
@@ -161,6 +164,57 @@ def review(listing: str, ports: Sequence[MeshPort], paths: MeshPaths) -> Review:
     return Review([changed[rule] for rule in ordered], exemption)
 
 
+def guarding_rule(listing: str, port: MeshPort, bridge: str, addrs: IPv4Network) -> str:
+    """Returns a rule that may drop new connections to a port that the engine publishes for a container, or an
+    empty text if all clients pass. The container has one of ``addrs``, on the device ``bridge``. ``listing`` is
+    the table ``filter`` as ``iptables -S`` prints it.
+    """
+    chains = _chains_in(listing)
+    steps, matched = _reduced(chains, _Packet(port, "ORIGINAL", "NEW", bridge, addrs, port.target))
+    if not _drops_before_accepting(steps):
+        return ""
+    rule = next(rule for rule in _in_order(chains, CHAIN, matched) if _may_drop(rule, chains))
+    return f"-A {rule.chain} {rule.text}"
+
+
+def _drops_before_accepting(steps: Iterable[_Step]) -> bool:
+    """Returns whether a reduced chain may drop a packet before a step accepts the packet for certain."""
+    for step in steps:
+        if _drops_before_accepting(step.inner) if step.inner else step.may_drop:
+            return True
+        if _certainly_accepts(step):
+            return False
+    return False
+
+
+def _certainly_accepts(step: _Step) -> bool:
+    """Returns whether each packet that a step does not drop is accepted by that step or by its chain."""
+    if step.open_conditions:
+        return False
+    for inner in step.inner:
+        if _certainly_accepts(inner):
+            return True
+        if inner.action == ("-j", "RETURN") or inner.action[:1] == ("-g",):
+            return False
+    return step.action == ("-j", "ACCEPT")
+
+
+def _may_drop(rule: _Rule, chains: _Chains) -> bool:
+    """Returns whether a rule's target is neither one of the chains nor known to be harmless."""
+    return rule.target not in chains and rule.target not in _HARMLESS_TARGETS
+
+
+def bridge_of(network: Mapping[str, Any]) -> str:
+    """Returns the name of the device of a bridge network, as the engine inspects it."""
+    return (network.get("Options") or {}).get("com.docker.network.bridge.name") or f"br-{network['Id'][:12]}"
+
+
+def subnet_of(network: Mapping[str, Any]) -> IPv4Network:
+    """Returns the IPv4 subnet of a network, or ``ANY_SUBNET`` if the network has none."""
+    subnets = (config.get("Subnet") or "" for config in (network.get("IPAM") or {}).get("Config") or ())
+    return next((IPv4Network(subnet, strict=False) for subnet in subnets if "." in subnet), ANY_SUBNET)
+
+
 def rules_naming(listing: str, device: str) -> list[str]:
     """Returns the admin's rules that name a device, from the table ``filter`` as ``iptables -S`` prints it."""
     chains, reached = _chains_in(listing), [CHAIN]
@@ -254,8 +308,8 @@ def _reduced(chains: _Chains, packet: _Packet) -> tuple[tuple[_Step, ...], set[_
             if (conditions := _open_conditions(rule, packet)) is None:
                 continue
             inner = reduce(rule.target)
-            may_drop = rule.target not in chains and rule.target not in _HARMLESS_TARGETS
-            step = _Step(conditions, rule.action, inner, may_drop or any(step.may_drop for step in inner))
+            may_drop = _may_drop(rule, chains) or any(step.may_drop for step in inner)
+            step = _Step(conditions, rule.action, inner, may_drop)
             if step not in steps:
                 steps[step] = None
                 matched.add(rule)
