@@ -30,6 +30,8 @@ class TimelineKind(StrEnum):
     FAILED_BACKUP = "failed-backup"
     #: A problem of the status.
     PROBLEM = "problem"
+    #: The leader's clock was set back. The entry only keeps the other entries in order, and has no line.
+    CLOCK = "clock"
 
 
 class TimelineEntry(Object, frozen=True):
@@ -75,6 +77,11 @@ class TimelineEntry(Object, frozen=True):
     def last_at(self) -> datetime:
         """The latest time that the entry has."""
         return self.until or self.at
+
+    @property
+    def is_dated_back(self) -> bool:
+        """Whether ``last_at`` may lie before the entry's write, as for a problem or the beginning of an outage."""
+        return self.kind == TimelineKind.PROBLEM or (self.is_open and self.until is None)
 
 
 class TimelineLine(Object, frozen=True, omit_defaults=False):

@@ -5,6 +5,7 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Service, timestamp
 from pyswarm.common.types.task import SHORT_ID_CHARS
+from pyswarm.common.types.timeline import TimelineKind
 from pyswarm.manager.access.users import require_caller, view_for
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.loop import Slices
@@ -32,10 +33,11 @@ class TimelineControl(ControlHandlers):
         present = _present_name(view_for(caller, view), request.name)
         name, entries = present or request.name, []
         for entry in self._store.timeline.entries():
-            if is_visible(entry, caller) and (not name or is_about(entry, name, caller)):
+            is_wanted = is_visible(entry, caller) and (not name or is_about(entry, name, caller))
+            if is_wanted or entry.kind == TimelineKind.CLOCK:
                 entries.append(entry)
             await slices.pause()
-        if name and not (present or entries):
+        if name and not present and all(entry.kind == TimelineKind.CLOCK for entry in entries):
             raise NotFound(f"no such service, stack or node: {excerpt(name)}")
         since = timestamp(min(request.since_s, now.timestamp()))
         return list_reply(lines_of(entries, caller, view, since, now))

@@ -82,6 +82,10 @@ class Timeline:
         """Yields all entries, as they are at the time of the call."""
         return map(_decoder.decode, self.encoded())
 
+    def newest(self) -> Iterator[TimelineEntry]:
+        """Yields the entries, beginning with the one that was written last."""
+        return map(_decoder.decode, reversed(self._encoded.values()))
+
     def newest_of(self, name: str) -> Iterator[TimelineEntry]:
         """Yields the entries about the objects with this name, beginning with the one that was written last."""
         return map(self._get, reversed(self._ids_by_name.get(name, {})))

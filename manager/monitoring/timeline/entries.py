@@ -25,6 +25,12 @@ def recent_entries(timeline: Timeline, name: str, now: datetime, gap: timedelta)
     return [entry for entry in newest if -_MAX_AHEAD < now - entry.last_at < gap]
 
 
+def is_clock_set_back(timeline: Timeline, now: datetime) -> bool:
+    """Returns whether the last write of the timeline has a time after ``now``."""
+    written_at = (entry.last_at for entry in islice(timeline.newest(), _MAX_SEARCHED) if not entry.is_dated_back)
+    return next(written_at, now) > now
+
+
 def is_repetition(entry: TimelineEntry, earlier: TimelineEntry) -> bool:
     """Returns whether an entry tells nothing that an earlier entry does not. Their texts may differ in numbers and
     IDs, which change with each attempt.

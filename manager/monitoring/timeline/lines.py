@@ -49,7 +49,7 @@ def lines_of(
     entries: Sequence[TimelineEntry], user: User | None, view: View, since: datetime, now: datetime
 ) -> list[TimelineLine]:
     """Returns the lines for those of the entries that reach into the time after ``since``, the oldest first.
-    ``entries`` are in the order of their last writes.
+    ``entries`` are in the order of their last writes, and include all entries of the kind ``CLOCK``.
     """
     recent = [entry for entry in _in_order(entries, now) if entry.is_open or entry.last_at >= since]
     lines = [_line(group[0], view, now) if len(group) == 1 else _joined(group) for group in _grouped(recent)]
@@ -63,8 +63,7 @@ def _in_order(entries: Sequence[TimelineEntry], now: datetime) -> list[TimelineE
     keyed, corrections = [], 0
     latest = next_write = now
     for position, entry in reversed(list(enumerate(entries))):
-        # A problem and the beginning of an outage are dated back, and say nothing about the time of their write.
-        if entry.kind != TimelineKind.PROBLEM and not (entry.is_open and entry.until is None):
+        if not entry.is_dated_back:
             corrections += entry.last_at > next_write
             latest, next_write = min(latest, entry.last_at), entry.last_at
         at = min(entry.at, entry.last_at)
@@ -72,7 +71,7 @@ def _in_order(entries: Sequence[TimelineEntry], now: datetime) -> list[TimelineE
         if entry.last_at > now:
             shown = replace(entry, at=min(at, latest), until=entry.until and latest)
         keyed.append(((min(at, latest), -corrections, at, position), shown))
-    return [entry for _, entry in sorted(keyed)]
+    return [entry for _, entry in sorted(keyed) if entry.kind != TimelineKind.CLOCK]
 
 
 def _grouped(entries: Sequence[TimelineEntry]) -> list[list[TimelineEntry]]:

@@ -26,6 +26,7 @@ from pyswarm.manager.monitoring.timeline.crashes import crash_entry, has_crashed
 from pyswarm.manager.monitoring.timeline.entries import (
     MAX_TEXT_CHARS,
     SCHEDULED_GAP,
+    is_clock_set_back,
     is_repetition,
     recent_entries,
 )
@@ -53,6 +54,12 @@ def narrate(tx: Transaction, timeline: Timeline, user: str | None) -> None:
     """Adds the entries to the transaction. ``user`` has requested it, and is None for the swarm's own changes."""
     for entry in _entries(tx, timeline, user):
         tx.add_to_timeline(entry)
+    if tx.timeline_entries and is_clock_set_back(timeline, tx.now):
+        # The other entries may be replaced by their repetitions, and then no longer show when the clock went back.
+        kind, text = TimelineKind.CLOCK, "The leader's clock was set back"
+        tx.add_to_timeline(
+            TimelineEntry(id=f"clock/{tx.view.index}", kind=kind, type="swarm", text=text, at=tx.now)
+        )
 
 
 def _entries(tx: Transaction, timeline: Timeline, user: str | None) -> Iterator[TimelineEntry]:

@@ -217,20 +217,32 @@ def test_the_updates_that_release_0_10_has_recorded_read_as_before(world: World)
     assert texts(world) == ["Deployment: a (env +A), b (env +A)"]
 
 
+@pytest.mark.parametrize("later_crashes", [1, 3])
 @pytest.mark.parametrize("error_s", [3000, -3000])
-def test_the_order_outlasts_a_wrong_clock(world: World, error_s: int) -> None:
+def test_the_order_outlasts_a_wrong_clock(world: World, error_s: int, later_crashes: int) -> None:
     create(world, "db")
     with mock.patch.object(world.loop, "offset_s", error_s):
         create(world, "web")
         end(world, "web", 2)
         end(world, "web", 2)
-    end(world, "web", 2)
+    for _ in range(later_crashes):
+        end(world, "web", 2)
     ok(world, "service", "rm", "web")
     told = [line for line in lines(world) if line["Type"] == "service"]
+    assert lines(world, "web") == told[1:]
     assert [(line["Name"], line["Kind"]) for line in told[:2]] == [("db", "change"), ("web", "change")]
-    assert (sum(line["Count"] for line in told[2:-1]), told[-1]["Text"]) == (3, "Removed")
+    assert (sum(line["Count"] for line in told[2:-1]), told[-1]["Text"]) == (2 + later_crashes, "Removed")
     assert all(line["Time"] <= line["Until"] for line in told if line["Until"])
     assert max(line["Time"] for line in told) == told[-1]["Time"]
+
+
+def test_a_crash_loop_stays_below_its_creation_when_it_outlasts_the_clocks_error(world: World) -> None:
+    with mock.patch.object(world.loop, "offset_s", 60):
+        create(world, "web")
+    for _ in range(10):
+        end(world, "web", 2)
+    assert [(line["Kind"], line["Count"]) for line in lines(world)] == [("change", 1), ("crash", 10)]
+    assert not world.pyswarm("timeline", "unknown").is_ok
 
 
 def test_scheduled_runs_add_nothing(world: World) -> None:
