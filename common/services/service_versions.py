@@ -49,6 +49,15 @@ class ServiceVersions(NamedTuple):
         """Each version once, the newest first."""
         return (self.newest,) if self.stable is self.newest else (self.newest, self.stable)
 
+    @property
+    def moves_port(self) -> bool:
+        """Whether the newest version has closed a port of the stable version, and publishes another instead."""
+        old, new = (
+            {(port.protocol, port.published_port, port.publish_mode) for port in version.endpoint.ports}
+            for version in (self.stable, self.newest)
+        )
+        return bool(old - new and new - old)
+
     def for_slot(self, slot_key: int | str) -> ServiceVersion:
         """Returns the version that a slot is to run."""
         return self.newest if self.canary_slots and str(slot_key) in self.canary_slots else self.stable

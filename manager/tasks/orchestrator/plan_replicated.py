@@ -4,7 +4,7 @@
 - A slot is alive when it has a task that is to run, or a task that ended and is not restarted.
 - Scaling up first fills the slots that the service had before a user stopped it, then the lowest free slots.
   Scaling down first removes slots without a node, then slots on the nodes that have the most. It keeps a stable
-  replica beside canaries.
+  replica beside canaries, unless a moved port needs the canary.
 - All changes that a plan makes to one slot are one step, so that for example the stop of a task and the creation
   of its replacement are stored together.
 """
@@ -198,6 +198,7 @@ def _to_remove(planning: PlanContext, alive: Sequence[PlannedSlot], excess: int)
     Slots without a node go first, then slots on the nodes that have the most replicas of the service. Among
     equals, slots that do not run yet go first, then the highest numbers. Canaries that are not ready or have
     failed go before all others. The other canaries go last, except that one stable replica with a node stays.
+    If the update has moved a port, only the canaries answer on it, so the very last replica is a ready canary.
     """
     copies: Counter[str] = Counter()
     ranked: list[tuple[bool, int, bool, int, PlannedSlot]] = []
@@ -210,7 +211,10 @@ def _to_remove(planning: PlanContext, alive: Sequence[PlannedSlot], excess: int)
     canaries = [slot for slot in ordered if slot.is_canary]
     ready = [slot for slot in canaries if not planning.paused and any(task.is_serving for task in slot.wanted)]
     kept = [stable.pop()] if stable and not stable[-1].lacks_node else []
-    return [*(slot for slot in canaries if slot not in ready), *stable, *ready, *kept][:excess]
+    unready = [slot for slot in canaries if slot not in ready]
+    if ready and planning.versions.moves_port:
+        kept.append(ready.pop())
+    return [*unready, *stable, *ready, *kept][:excess]
 
 
 def _node_of(slot: PlannedSlot) -> str:

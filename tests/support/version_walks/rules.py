@@ -2,7 +2,7 @@
 
 1. While canaries wait, a stable replica behaves as if no update had been sent, in its restarts, names and
    addresses. Only a restriction applies to both versions: a removed port, a loopback address, a password or a list
-   of clients.
+   of clients. A scale-down keeps a canary that alone answers on a moved port.
 2. A rollback restores what ran and resolved before, opens no port that was closed, and runs nothing that had run
    to its end.
 3. The client's exit code, the history, the timeline and the status agree with each other, and with the hosts.
@@ -44,6 +44,14 @@ def _is_offered(spec: Json, number: int) -> bool:
 
 def _is_in_mesh(spec: Json, number: int) -> bool:
     return any((port["PublishedPort"], port["PublishMode"]) == (number, "ingress") for port in _ports(spec))
+
+
+def moves_port(old: Json, new: Json) -> bool:
+    """Returns whether an update from the spec ``old`` to ``new`` closes one port and opens another."""
+    before, after = (
+        {(p["Protocol"], p["PublishedPort"], p["PublishMode"]) for p in _ports(s)} for s in (old, new)
+    )
+    return not (before <= after or after <= before)
 
 
 def stable_replicas(before: Picture, old: Json, now: Picture, new: Json) -> Iterator[str]:

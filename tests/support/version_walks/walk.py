@@ -25,7 +25,7 @@ from support.simulated.world import World, _DirectClient, simulated_swarm
 from support.version_walks import rules
 from support.version_walks.clients import DOCKER, PROJECT, WAYS, Clients, Release, Result
 from support.version_walks.fields import BROKEN_IMAGE, COMMON
-from support.version_walks.picture import Camera, Picture, version_of
+from support.version_walks.picture import DOMAIN, Camera, Picture, version_of
 
 WEB, API = SERVERS = ("app_web", "app_api")
 _WORKERS = 4
@@ -448,14 +448,20 @@ class VersionWalk:
 
     def scale(self) -> None:
         replicas, had_stable = self._rng.randint(1, _WORKERS), bool(self._stable_ids())
+        needs_canary = self._pending is not None and rules.moves_port(self._good.spec, self._service()["Spec"])
+        answered = set(self._camera.take(WEB).requests) if needs_canary and self._is_sound else set()
         if not self.clients.update(f"/services/{WEB}", {"Mode/Replicated/Replicas": replicas}).is_ok:
             return
         self._former = None
         self._good = self._good._replace(release=self._good.release._replace(replicas=replicas))
         if self._pending is not None:
             self._pending = self._pending._replace(replicas=replicas)
-            self._stable_count = max(replicas - self._pending.canaries, int(had_stable))
+            self._stable_count = max(
+                replicas - self._pending.canaries, int(had_stable and replicas > needs_canary)
+            )
         self._world.wait(_SETTLE_S)
+        if lost := {port for port, _ in answered - set(self._camera.take(WEB).requests)} - {DOMAIN}:
+            self._fail(f"rule 1: after the scaling, no replica answers on the ports {lost}")
 
     def rotate(self) -> None:
         content = base64.b64encode(self._marks[-1].encode()).decode()

@@ -31,6 +31,7 @@ CANARY = {CANARY_LABEL: "1"}
 QUICK = UpdateConfig(monitor_ns=SECOND_NS)
 GOES_BACK = replace(QUICK, failure_action="rollback")
 PORT = PortConfig(target_port=80, published_port=8080)
+OTHER_PORT = replace(PORT, published_port=9090)
 HOST_PORT = replace(PORT, publish_mode="host")
 LOOPBACK_PORT = replace(HOST_PORT, host_ip="127.0.0.1")
 
@@ -242,6 +243,25 @@ async def test_a_scale_down_keeps_a_stable_replica(
     await user.actions.restart("web", user.service("web").version.index)
     await user.swarm.clock.advance(20)
     assert "v1" in images(user)
+
+
+@pytest.mark.parametrize(
+    ("ports", "last"),
+    [([OTHER_PORT], "v2"), ([HOST_PORT], "v2"), ([PORT, OTHER_PORT], "v1"), ([], "v1")],
+    ids=["other number", "other mode", "added", "removed"],
+)
+async def test_the_last_replica_is_the_canary_if_only_that_answers_on_a_moved_port(
+    user: User, ports: list[PortConfig], last: str
+) -> None:
+    await deploy(user, "v1", PORT)
+    await deploy(user, "v2", *ports)
+    before = {task.id for task in user.wanted("web")}
+    for replicas, expected in ((2, ["v2", "v1"]), (1, [last])):
+        await deploy(user, "v2", *ports, replicas=replicas)
+        assert (images(user), user.service("web").awaits_promotion) == (expected, True)
+    assert user.wanted("web")[0].id in before
+    await end_wait(user, "rollback")
+    assert (images(user), user.service("web").endpoint.ports) == (["v1"], (PORT,))
 
 
 @pytest.mark.parametrize("is_waiting", [False, True])
