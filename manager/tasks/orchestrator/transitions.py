@@ -14,6 +14,7 @@ A service with the label ``pyswarm.update.canary`` gives a new version only to t
 - If the update follows another that is unfinished, the stable version is the one that most replicas run.
 - A restart, a rotation and the mere removal of a domain go to both versions. If such a rotation fails during the
   wait, the service is rolled back to the stable version as it was before.
+- Canaries that must join or leave the ingress network for a domain are replaced by an update of their own.
 - A rollback, an update back to the stable version, and the removal of the label end the canaries.
 """
 
@@ -35,6 +36,7 @@ from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import GivenAuth, Node, Service, ServiceSpec, Task, UpdateConfig, UpdateStatus
 from pyswarm.common.types.service import Canaries
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.resources.allocator.ingress import uses_mesh
 from pyswarm.manager.resources.fileversions.following import Versions, followed, with_versions
 from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, classify_change
 from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of, is_clean
@@ -230,15 +232,26 @@ def _with_kept_canaries(service: Service, changed: Service, canaries: Canaries, 
     """Returns ``changed``, which is ``service`` after a change of this ``kind``, with these canaries."""
     if kind > ChangeKind.ROTATION:
         return replace(changed, canaries=replace(canaries, rotated_from=()))
+    moves_network = _joins_or_leaves_ingress(service, changed.spec)
+    if moves_network and not is_halted(service):
+        changed = replace(changed, spec_version=service.version.index, update_status=None)
     if not service.awaits_promotion:
         return replace(changed, canaries=canaries)
     before = followed(versions_of(service).stable.template)
     after = followed((changed.previous_spec or changed.spec).task_template)
     rotated_from = tuple(before.values()) if before != after else ()
     changed = replace(changed, canaries=replace(canaries, rotated_from=rotated_from))
-    if kind < ChangeKind.ROTATION and not rotated_from and changed.spec.canary_count == service.spec.canary_count:
+    keeps_tasks = kind < ChangeKind.ROTATION and not rotated_from and not moves_network
+    if keeps_tasks and changed.spec.canary_count == service.spec.canary_count:
         return replace(changed, spec_version=service.spec_version, update_status=service.update_status)
     return replace(changed, update_status=None)
+
+
+def _joins_or_leaves_ingress(service: Service, spec: ServiceSpec) -> bool:
+    """Returns whether ``spec`` adds the first domain of a service without networks, or removes the last."""
+    if spec.task_template.networks or spec.labels == service.spec.labels:
+        return False
+    return uses_mesh(spec) != bool(service.endpoint.mesh_network_id)
 
 
 def _stable_spec_after(

@@ -208,6 +208,24 @@ async def test_a_domain_that_labels_alone_remove_closes_for_both_versions(user: 
     assert (served(user), images(user)) == (left, ["v1"] * 3)
 
 
+@pytest.mark.parametrize("is_removed", [True, False], ids=["last domain", "first domain"])
+async def test_a_canary_that_a_domain_moves_to_another_network_is_updated_again(
+    user: User, is_removed: bool
+) -> None:
+    site = CANARY | {DOMAIN_LABEL: "a.test"}
+    for image in ("v1", "v2"):
+        await deploy(user, image, labels=site if is_removed else CANARY)
+    old_canary, *stable = user.wanted("web")
+    user.swarm.agents.start_s = 30
+    await deploy(user, "v2", labels=CANARY if is_removed else site)
+    assert not user.service("web").awaits_promotion
+    await user.swarm.clock.advance(30)
+    canary, *others = user.wanted("web")
+    assert [task.id for task in others] == [task.id for task in stable]
+    assert user.service("web").awaits_promotion
+    assert canary.spec_version > old_canary.spec_version
+
+
 @pytest.mark.parametrize("port", [PORT, HOST_PORT], ids=["ingress", "host"])
 async def test_a_port_of_the_proxy_replaces_a_domain_at_once(user: User, port: PortConfig) -> None:
     await deploy(user, "v1", labels=CANARY | {DOMAIN_LABEL: "a.test"})
