@@ -59,6 +59,8 @@ class TaskCause(_ReportedCause):
     #: The registry has refused the pull for lack of credentials.
     NO_ACCESS = "no-access"
     START_FAILED = "start-failed"
+    #: The start has failed because the host lacks the address of a published port.
+    NO_HOST_ADDRESS = "no-host-address"
     #: In these two, the container runs and should have been ready by now. The task is not stopped for that.
     NOT_LISTENING = "not-listening"
     NOT_HEALTHY = "not-healthy"
@@ -239,4 +241,5 @@ class ErrorCause(_ReportedCause):
     NO_IMAGE = "no-image"
     NO_ACCESS = "no-access"
     START_FAILED = "start-failed"
+    NO_HOST_ADDRESS = "no-host-address"
     UNKNOWN = "unknown"

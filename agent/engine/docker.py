@@ -63,6 +63,7 @@ from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.support import lacking_options
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
@@ -645,7 +646,7 @@ def _denies_access(exc: EngineRefusal) -> bool:
 
 
 def _container_error(exc: EngineError, name: str) -> EngineError:
-    """Returns NoSuchContainer or NoSuchNetwork if the engine's error says so, and otherwise the error itself."""
+    """Returns an error with the class or the cause that the engine's text implies, or else the error itself."""
     if not isinstance(exc, EngineRefusal):
         return exc
     text = str(exc).lower()
@@ -653,4 +654,6 @@ def _container_error(exc: EngineError, name: str) -> EngineError:
         return NoSuchContainer(name)
     if re.search(r"network \S+ not found", text):
         return NoSuchNetwork(str(exc))
+    if re.search(r"\bbind\b.*cannot assign requested address", text):
+        return EngineError(str(exc), ErrorCause.NO_HOST_ADDRESS)
     return exc

@@ -58,6 +58,7 @@ _CAUSES_OF_ERRORS = {
     ErrorCause.NO_IMAGE: TaskCause.NO_IMAGE,
     ErrorCause.NO_ACCESS: TaskCause.NO_ACCESS,
     ErrorCause.START_FAILED: TaskCause.START_FAILED,
+    ErrorCause.NO_HOST_ADDRESS: TaskCause.NO_HOST_ADDRESS,
 }
 _ADVANCES = {
     TaskState.ACCEPTED: TaskState.PREPARING,

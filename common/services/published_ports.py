@@ -112,6 +112,11 @@ def is_on_loopback(port: PortConfig) -> bool:
     return bool(port.host_ip) and ip_address(port.host_ip).is_loopback
 
 
+def is_on_host_address(port: PortConfig) -> bool:
+    """Returns whether the port is published on an address that not every host has."""
+    return not (is_on_loopback(port) or is_on_all_addresses(port))
+
+
 def is_on_all_addresses(port: PortConfig) -> bool:
     """Returns whether the port has no address, or one that stands for all addresses of an IP version."""
     return not port.host_ip or ip_address(port.host_ip).is_unspecified

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.agents import SLEEPER, RememberingOverlay, a_network, a_task, an_agent, until
 from support.dispatcher import FakeDispatcher, agent_identity, gone
 from support.dockerd import Dockerd, cgroup_value
@@ -22,8 +23,10 @@ from pyswarm.agent.engine import (
 )
 from pyswarm.agent.engine.networks import EGRESS
 from pyswarm.agent.network.dataplane import local
+from pyswarm.agent.tasks.transitions import causes_of_failure
+from pyswarm.common.causes import TaskCause
 from pyswarm.common.ids import new_id
-from pyswarm.common.types import Limit, Task, TaskState
+from pyswarm.common.types import Limit, PortConfig, Task, TaskState
 
 pytestmark = pytest.mark.integration_docker
 #: An image of a registry on the engine's own host, where none listens.
@@ -277,6 +280,13 @@ async def test_an_address_in_use_is_an_error(engine: DockerEngine) -> None:
             await engine.start(task.container_name)
     with pytest.raises(EngineError, match="Address already in use"):
         await engine.start(task.container_name)
+
+
+async def test_a_port_on_an_address_that_the_host_lacks_gives_the_task_its_cause(engine: DockerEngine) -> None:
+    port = PortConfig(target_port=80, published_port=8080, publish_mode="host", host_ip="192.0.2.77")
+    with pytest.raises(EngineError) as raised:
+        await run(engine, replace(a_task(NODE), ports=(port,)))
+    assert causes_of_failure(raised.value) == [TaskCause.NO_HOST_ADDRESS]
 
 
 async def test_only_the_containers_of_this_node_are_listed(engine: DockerEngine, dockerd: Dockerd) -> None:

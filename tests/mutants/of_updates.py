@@ -27,6 +27,14 @@ MUTANTS: tuple[Mutant, ...] = (
         _CANARIES,
     ),
     safeguard(
+        "address-dropped-for-any-failure",
+        "an automatic rollback gives up a port's address only if the host lacks it",
+        "_unusable_ports",
+        "TaskCause.NO_HOST_ADDRESS in task.status.causes",
+        "task.status.causes",
+        "component/manager/tasks/orchestrator/test_rollback_ports.py",
+    ),
+    safeguard(
         "canary-watched-until-promotion",
         "a canary that fails after the monitor period fails the update",
         "_failed_early",

@@ -6,17 +6,16 @@ import dataclasses
 
 from msgspec.structs import replace
 
-from pyswarm.common.causes import OVERDUE_CAUSES, TaskCause, UpdateFacts
+from pyswarm.common.causes import TaskCause, UpdateFacts
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.published_ports import (
-    is_on_loopback,
+    is_on_host_address,
     kept_by_automatic_rollback,
     ports_of,
     with_present_addresses,
 )
-from pyswarm.common.services.replicas import has_run
 from pyswarm.common.services.service_versions import with_canary_count
 from pyswarm.common.services.update_messages import reason_of
 from pyswarm.common.types import PortConfig, Service, ServiceSpec, TaskState
@@ -31,12 +30,6 @@ from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, rolling_back
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
-
-#: The causes which show that a task's container was started, even if the task never became ready.
-_AFTER_START = OVERDUE_CAUSES | {
-    *(TaskCause.AWAITS_PORT, TaskCause.AWAITS_HEALTH),
-    *(TaskCause.NON_ZERO_EXIT, TaskCause.UNHEALTHY, TaskCause.OUT_OF_MEMORY),
-}
 
 
 def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None:
@@ -91,15 +84,18 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
 
 
 def _unusable_ports(view: View, service: Service, facts: UpdateFacts) -> list[PortConfig]:
-    """Returns the service's ports whose address may be what has broken the update: no task was started with it, or
-    the task that failed the update could not be started. Every host has the loopback addresses.
+    """Returns the service's ports whose address has broken the update, because a task's host lacks it. The result
+    is empty if that may be any of several addresses, as dropping the wrong address would open its port.
     """
-    tasks = view.tasks.by_service(service.id)
-    started = (task for task in tasks if has_run(task) or _AFTER_START.intersection(task.status.causes))
-    usable = {port.host_ip for task in started for port in task.ports}
-    if (failed := view.tasks.get(facts.task_id)) is not None and TaskCause.START_FAILED in failed.status.causes:
-        usable.clear()
-    return [port for port in ports_of(service.spec) if port.host_ip not in usable and not is_on_loopback(port)]
+    ports = ports_of(service.spec)
+    for task in view.tasks.by_service(service.id):
+        is_of_update = task.spec_version == service.spec_version or task.id == facts.task_id
+        if is_of_update and TaskCause.NO_HOST_ADDRESS in task.status.causes:
+            node = view.nodes.get(task.node_id)
+            known = (node.underlay_addr, node.data_path_addr) if node is not None else ()
+            suspects = [port for port in ports if is_on_host_address(port) and port.host_ip not in known]
+            return suspects if len({port.host_ip for port in suspects}) == 1 else []
+    return []
 
 
 def _before_rotation(service: Service, stable: ServiceSpec) -> ServiceSpec:

@@ -56,13 +56,15 @@ async def test_a_rollback_undoes_a_move_to_another_address(user: User) -> None:
 @pytest.mark.parametrize(
     ("address", "cause", "expected"),
     [
-        ("10.9.9.9", TaskCause.START_FAILED, ""),
+        ("10.9.9.9", TaskCause.NO_HOST_ADDRESS, ""),
+        ("10.0.0.1", TaskCause.NO_IMAGE, "10.0.0.1"),
+        ("10.0.0.1", TaskCause.START_FAILED, "10.0.0.1"),
         ("10.0.0.1", TaskCause.NON_ZERO_EXIT, "10.0.0.1"),
         ("10.0.0.1", TaskCause.UNHEALTHY, "10.0.0.1"),
-        ("127.0.0.1", TaskCause.START_FAILED, "127.0.0.1"),
+        ("127.0.0.1", TaskCause.NO_HOST_ADDRESS, "127.0.0.1"),
     ],
 )
-async def test_an_automatic_rollback_keeps_only_an_address_that_works(
+async def test_an_automatic_rollback_drops_only_an_address_that_the_host_lacks(
     user: User, address: str, cause: TaskCause, expected: str
 ) -> None:
     await deploy(user, "v1", on(""))
@@ -78,8 +80,18 @@ async def test_an_automatic_rollback_drops_an_address_that_only_some_hosts_have(
     await deploy(user, "v2", on("10.0.0.1"), replicas=2)
     await user.swarm.clock.advance(40)
     assert any(task.ports == (on("10.0.0.1"),) and task.is_serving for task in user.wanted("web"))
-    await fail_while_starting(user, TaskCause.START_FAILED)
+    await fail_while_starting(user, TaskCause.NO_HOST_ADDRESS)
     await assert_back(user, on(""), replicas=2)
+
+
+async def test_an_automatic_rollback_opens_no_port_if_either_of_two_addresses_may_be_wrong(user: User) -> None:
+    await deploy(user, "v1", on(""), replace(on(""), published_port=8081))
+    user.swarm.agents.start_s = 40
+    ports = (on("10.9.9.8"), replace(on("10.9.9.9"), published_port=8081))
+    await deploy(user, "v2", *ports)
+    await fail_while_starting(user, TaskCause.NO_HOST_ADDRESS)
+    await user.swarm.clock.advance(20)
+    assert (user.service("web").spec.image, user.service("web").endpoint.ports) == ("v1", ports)
 
 
 async def fail_while_starting(user: User, cause: TaskCause) -> None:
