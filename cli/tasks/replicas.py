@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.causes import task_causes
 from pyswarm.cli.specs.mode import is_job, mode_of
-from pyswarm.cli.tasks.states import extras_of, is_stranded, reason_to_stay_ended, state_of, waits_for
+from pyswarm.cli.tasks import states
 from pyswarm.common import types as stored
 from pyswarm.common.causes import DecisionCause
 from pyswarm.common.docker.labels import DOMAIN_LABEL
@@ -47,9 +47,7 @@ def replicas_in(
     by_id, seen = {task["ID"]: task for task in tasks}, []
     for slot, state, task_id in verdicts:
         task = by_id.get(task_id) or {"ID": task_id, "DesiredState": "running", "Status": {"State": "new"}}
-        # A failure is final only once the task shows its reason.
-        is_early = state is ReplicaHealth.FAILED and not reason_to_stay_ended(task)
-        seen.append(SeenReplica(slot, ReplicaHealth.FAILING if is_early else state, task))
+        seen.append(SeenReplica(slot, _as_shown_by(task, state), task))
     return seen
 
 
@@ -58,14 +56,23 @@ def is_meant_to_end(spec: ServiceSpec, template: TaskSpec) -> bool:
     return rules.is_meant_to_end(_stored_service(spec), _stored_template(template))
 
 
+def _as_shown_by(task: Task, state: ReplicaHealth) -> ReplicaHealth:
+    """Returns a replica's state, or the state before it if the task does not show the success or failure yet."""
+    if state is ReplicaHealth.FAILED and not states.reason_to_stay_ended(task):
+        return ReplicaHealth.FAILING
+    if state is ReplicaHealth.SERVING and not states.is_running(task):
+        return ReplicaHealth.STARTING
+    return ReplicaHealth.STARTING if state is ReplicaHealth.FINISHED and not states.has_ended(task) else state
+
+
 def _verdicts(
     service: Service, tasks: list[Task], nodes: Iterable[Node], up_to_date: Container[str]
 ) -> list[tuple[str, ReplicaHealth, str]]:
     """Returns the slot, the state and the task's ID of each replica. Times are left out, as no wait uses them."""
     run = service["JobStatus"].get("JobIteration", {}).get("Index", 0) if "JobStatus" in service else None
     mode = mode_of(service["Spec"])
-    states = {node["ID"]: stored.NodeStatus(state=stored.NodeState(node["Status"]["State"])) for node in nodes}
-    known = {node_id: stored.Node(id=node_id, status=status) for node_id, status in states.items()}
+    statuses = {node["ID"]: stored.NodeStatus(state=stored.NodeState(node["Status"]["State"])) for node in nodes}
+    known = {node_id: stored.Node(id=node_id, status=status) for node_id, status in statuses.items()}
     replicas = rules.replicas_of(
         _stored_service(service["Spec"], run),
         (_stored_task(task, mode) for task in tasks),
@@ -83,13 +90,13 @@ def _stored_task(task: Task, mode: str) -> stored.Task:
         slot=task.get("Slot", 0) + (mode == "replicated-job"),
         node_id=task.get("NodeID", ""),
         spec=_stored_template(task.get("Spec", {})),
-        status=stored.TaskStatus(state=stored.TaskState(state_of(task)), err=error, causes=causes),
+        status=stored.TaskStatus(state=stored.TaskState(states.state_of(task)), err=error, causes=causes),
         desired_state=stored.TaskState(task["DesiredState"]),
-        reason=extras_of(task).get("Reason", ""),
-        stop_cause=DecisionCause.NOT_RESTARTED if reason_to_stay_ended(task) else None,
+        reason=states.extras_of(task).get("Reason", ""),
+        stop_cause=DecisionCause.NOT_RESTARTED if states.reason_to_stay_ended(task) else None,
         job_iteration=task.get("JobIteration", {}).get("Index", 0) if is_job(mode) else None,
-        waiting_for=waits_for(task),
-        may_lack_node=is_stranded(task),
+        waiting_for=states.waits_for(task),
+        may_lack_node=states.is_stranded(task),
     )
 
 

@@ -14,8 +14,7 @@ from pyswarm.cli.shared.output import natural
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.canaries import awaits_promotion
 from pyswarm.cli.tasks.replicas import SeenReplica, replicas_in
-from pyswarm.cli.tasks.states import has_ended, has_process, is_live, is_running, name_of, slot_of
-from pyswarm.common.types.status import ReplicaHealth
+from pyswarm.cli.tasks.states import has_ended, has_process, is_live, name_of, slot_of
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import JobStatus, Node, Service, Task
@@ -47,13 +46,8 @@ class ProjectSnapshot(NamedTuple):
         return [task for task in self.tasks_of(service) if task["ID"] in self.up_to_date and _run_of(task) == run]
 
     def replicas(self, service: Service) -> list[SeenReplica]:
-        """Returns the service's replicas with their states. The states were read after the tasks, so a replica
-        counts as starting until its task shows the success too.
-        """
-        return [
-            replica._replace(state=ReplicaHealth.STARTING) if _is_ahead_of_task(replica) else replica
-            for replica in replicas_in(service, self.tasks_of(service), self.nodes.values(), self.up_to_date)
-        ]
+        """Returns the service's replicas with their states."""
+        return replicas_in(service, self.tasks_of(service), self.nodes.values(), self.up_to_date)
 
     def outdated_tasks(self, service: Service) -> list[Task]:
         """Returns the tasks that still have an earlier spec of the service, have neither ended nor been told to
@@ -128,12 +122,6 @@ def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:
     So a command that waits survives a leader election.
     """
     return read_with_retries(lambda: take_snapshot(client, stack))
-
-
-def _is_ahead_of_task(replica: SeenReplica) -> bool:
-    if replica.state is ReplicaHealth.SERVING:
-        return not is_running(replica.task)
-    return replica.state is ReplicaHealth.FINISHED and not has_ended(replica.task)
 
 
 def _run_of(obj: Task | JobStatus) -> int:

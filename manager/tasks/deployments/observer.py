@@ -17,8 +17,12 @@ from pyswarm.manager.tasks.deployments import observed, records
 from pyswarm.manager.tasks.deployments.changes import changes_between
 from pyswarm.manager.tasks.deployments.history import history_of, is_of_project
 from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, services_of, take_snapshot
+from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, classify_change
 
 log = get_logger("deployments")
+
+#: The updates that schedulers make all the time, and that must not delay an open entry.
+_ROUTINE = (ChangeKind.SCALE_OR_LABELS, ChangeKind.RESTART)
 
 
 async def update_with_files(
@@ -78,7 +82,9 @@ class DeploymentObserver:
         ]
         yield
         stored = self._store.view.services.by_name(wanted.name)
-        is_routine = present is not None and stored is not None and _scales_or_restarts(present, stored.spec)
+        is_routine = (
+            present is not None and stored is not None and classify_change(present, stored.spec) in _ROUTINE
+        )
         for before in states:
             try:
                 with acting_for(None):
@@ -126,8 +132,3 @@ class DeploymentObserver:
         await settle(store, before.stack)
         opened = partial(observed.begin, before=before.stack, user=user, was_up=before.was_up, ended=before.ended)
         await update_with_files(store, before.stack, opened)
-
-
-def _scales_or_restarts(old: ServiceSpec, new: ServiceSpec) -> bool:
-    """Returns whether an update is one that schedulers make all the time, and so must not delay an open entry."""
-    return old.mode != new.mode or old.task_template.force_update != new.task_template.force_update
