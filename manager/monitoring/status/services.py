@@ -25,6 +25,7 @@ from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.consensus.state.taskhistory import update_despite_pause
+from pyswarm.manager.monitoring.status.canaries import undo_command
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure, explain_unready
 from pyswarm.manager.monitoring.status.missing_tasks import explain_missing
 from pyswarm.manager.monitoring.status.open_ports import ignored_label
@@ -134,7 +135,7 @@ def service_problem(
             view, service, trouble.task, _lack(health), failures, now
         )
         explanation = _with_lost_settings(
-            view, service, _with_context(health, trouble.task, explanation, placement)
+            view, service, _with_context(view, health, trouble.task, explanation, placement)
         )
         if not acute and not overdue:
             explanation = explanation._replace(what="runs again after repeated failures")
@@ -301,7 +302,7 @@ def _explain_no_node(view: View, service: Service, why: str) -> Explanation:
 
 
 def _with_context(
-    health: ServiceHealth, task: Task, explanation: Explanation, placement: TaskDiagnosis | None
+    view: View, health: ServiceHealth, task: Task, explanation: Explanation, placement: TaskDiagnosis | None
 ) -> Explanation:
     """Returns the explanation of a service's problem with added context: whether the task was restarted several
     times or will not be restarted, how many tasks still run, and whether an update is paused or can be undone.
@@ -321,7 +322,7 @@ def _with_context(
     if rollback.is_halted(service):
         facts.append(f"The {_update_or_rollback(service)} is paused.")
     if not task.is_stranded and _may_rollback_help(service, placement):
-        back = command_line("pyswarm service rollback", name)
+        back = undo_command(view, service)
         explanation = explanation._replace(
             remedy=f"{explanation.remedy} Or undo the update.", commands=(*explanation.commands, back)
         )
@@ -421,7 +422,7 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
     or_undo = ""
     # A paused rollback is what the user has just asked for, and another would return to the update that failed.
     if service.previous_spec is not None and _update_state(service) == rollback.PAUSED:
-        commands.append(command_line("pyswarm service rollback", name))
+        commands.append(undo_command(view, service))
         or_undo = ", or undo it"
     tasks = view.tasks.by_service(service.id)
     failed = _last_failed(task for task in tasks if _has_present_version(service, task))

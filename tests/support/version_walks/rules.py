@@ -117,6 +117,9 @@ def waiting(services: list[Json], status: Json, history: list[Json]) -> Iterator
     names = [service["Spec"]["Name"] for service in services if awaits_promotion(service)]
     if names != [notice["Service"] for notice in status.get("Canaries", [])]:
         yield f"rule 3: the canaries of {names} wait, but the status says {status.get('Canaries')}"
+    has_target = any(entry["IsRollbackTarget"] for entry in history)
+    if has_target and any("service" in notice["Commands"][1] for notice in status.get("Canaries", [])):
+        yield "rule 3: the status advises the rollback of one service, and not that of the stack"
     if names and history[-1]["State"] in ("starting", "healthy"):
         yield f"rule 3: canaries wait, but the history says '{history[-1]['State']}'"
     if not names and "wait" in history[-1]["State"]:

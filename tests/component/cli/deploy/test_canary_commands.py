@@ -34,12 +34,18 @@ def images(swarm: ComposeSwarm) -> list[str]:
     return sorted(task.spec.container_spec.image for task in swarm.agents.containers.values())
 
 
+async def advised(swarm: ComposeSwarm) -> list[str]:
+    """Returns the promotions and rollbacks that ``status`` suggests. It fails, as the manager has no agent."""
+    return re.findall(r"pyswarm [\w -]*(?:promote|rollback)(?: \w+)?", await swarm.pyswarm("status", code=1))
+
+
 async def test_a_project_waits_at_its_canaries_until_it_is_promoted(swarm: ComposeSwarm) -> None:
     said = await up(swarm, "web:2")
     assert images(swarm) == ["web:1", "web:1", "web:2"]
     assert "pyswarm compose -p app promote\n" in said
     assert "pyswarm compose -p app rollback\n" in said
     assert "app_web: 1 canary awaits promotion" in await up(swarm, "web:2")
+    assert await advised(swarm) == ["pyswarm compose -p app promote", "pyswarm compose -p app rollback"]
     await swarm.compose("restart")
     assert "3/3 (1 canary awaits promotion)" in await swarm.pyswarm("service", "ls")
     assert "promoted app_web" in await swarm.compose("promote")
@@ -62,6 +68,7 @@ async def test_a_failed_canary_fails_the_deployment_and_is_not_promoted(swarm: C
     assert "its update is paused" in await up(swarm, "crash", code=1)
     assert "nothing was promoted" in await swarm.compose("promote", code=1)
     assert "pyswarm service rollback app_web" in await swarm.pyswarm("service", "promote", "app_web", code=1)
+    assert await advised(swarm) == ["pyswarm compose -p app rollback"]
 
 
 async def test_the_commands_of_a_service_show_the_wait(swarm: ComposeSwarm) -> None:
@@ -116,6 +123,7 @@ async def test_the_commands_that_a_stacks_deployment_names_act_on_the_whole_rele
         "To update the other replicas: pyswarm stack promote shop",
         "To go back: pyswarm stack rollback shop",
     ]
+    assert await advised(swarm) == ["pyswarm stack promote shop", "pyswarm stack rollback shop"] * 2
     await swarm.pyswarm("stack", "rollback", "shop")
     assert releases() == ["shop:1"] * 5
     await deploy("shop:3")
