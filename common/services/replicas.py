@@ -48,7 +48,7 @@ def replicas_of(
     """Returns the replicas that the service's ``tasks`` fill. With ``is_current``, only the tasks of the wanted
     version count, and a replica that is left with a task of another version is ``OUTDATED``.
     """
-    run = service.job_status.job_iteration.index if service.job_status is not None else None
+    run = service.job_run
     by_slot: defaultdict[int | str, list[Task]] = defaultdict(list)
     for task in tasks:
         if task.job_iteration == run and task.desired_state is not TaskState.REMOVE:

@@ -504,6 +504,16 @@ class Service(Object, frozen=True):
         return self.update_status is not None and self.update_status.awaits_promotion
 
     @property
+    def update_state(self) -> str:
+        """The state of the service's latest update or rollback, or "" if it has had none."""
+        return self.update_status.state if self.update_status is not None else ""
+
+    @property
+    def job_run(self) -> int | None:
+        """The ``job_iteration`` of the tasks of a job's present run; None if the service is no job."""
+        return self.job_status.job_iteration.index if self.job_status is not None else None
+
+    @property
     def schedule(self) -> ScheduleStatus | None:
         """The state of the service's schedule; None unless the service is a scheduled job."""
         return self.job_status.schedule if self.job_status is not None else None

@@ -137,7 +137,7 @@ def _by_slot(service: Service, tasks: Iterable[Task]) -> list[list[Task]]:
     """Groups tasks by slot, with the slots in order and each slot's oldest task first. The tasks of a global
     service are grouped by node. For a job service, only the tasks of its current run are included.
     """
-    run = service.job_status.job_iteration.index if service.job_status is not None else None
+    run = service.job_run
     slots: dict[tuple[int, str], list[Task]] = {}
     for task in sorted(tasks, key=lambda task: (task.created_at, task.id)):
         if task.job_iteration == run:

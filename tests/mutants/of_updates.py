@@ -190,7 +190,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "rolled-back-twice",
         "a rollback is never rolled back",
         "when_failed",
-        "    if _state(service) == ROLLBACK_STARTED:\n        return _halt(",
+        "    if service.update_state == ROLLBACK_STARTED:\n        return _halt(",
         "    if False:\n        return _halt(",
         f"{UPDATE_PLANS}::test_the_failure_action_decides_about_a_failed_task",
     ),

@@ -23,7 +23,7 @@ def is_open_to_peers(task: Task, service: Service, node: Node) -> bool:
 
 def _is_of_failed_release(task: Task, service: Service, node: Node) -> bool:
     """Returns whether the task has the spec and build of an update that is paused or is being rolled back."""
-    state = service.update_status.state if service.update_status is not None else ""
+    state = service.update_state
     if state == PAUSED:
         return is_clean(versions_of(service).newest, task, node)
     if state == ROLLBACK_STARTED:

@@ -227,7 +227,7 @@ def _mode_problems(view: LiveView) -> Iterator[str]:
         service = view.services.get(task.service_id)
         if task.job_iteration is None or service is None:
             continue
-        run = service.job_status.job_iteration.index if service.job_status is not None else 0
+        run = service.job_run or 0
         if task.job_iteration > run:
             yield f"task {task.id} belongs to run {task.job_iteration} of job {service.spec.name}, which has {run}"
     for (service_id, node_id), count in on_node.items():

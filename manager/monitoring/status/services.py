@@ -334,7 +334,7 @@ def _may_rollback_help(service: Service, placement: TaskDiagnosis | None) -> boo
     caused a wait for volumes that the previous spec mounts too.
     """
     before = service.previous_spec
-    if before is None or _update_state(service) not in (rollback.UPDATING, rollback.PAUSED):
+    if before is None or service.update_state not in (rollback.UPDATING, rollback.PAUSED):
         return False
     filters = {rejection.filter for rejection in placement.rejections} if placement is not None else set()
     return filters != {"volumes"} or _mount_sources(service.spec) != _mount_sources(before)
@@ -344,12 +344,8 @@ def _mount_sources(spec: ServiceSpec) -> set[str]:
     return {mount.source for mount in spec.task_template.container_spec.mounts}
 
 
-def _update_state(service: Service) -> str:
-    return service.update_status.state if service.update_status is not None else ""
-
-
 def _update_or_rollback(service: Service) -> str:
-    return "update" if _update_state(service) == rollback.PAUSED else "rollback"
+    return "update" if service.update_state == rollback.PAUSED else "rollback"
 
 
 def _update_problem(view: View, service: Service, now: datetime) -> Problem | None:
@@ -421,7 +417,7 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
     commands = [command_line("pyswarm service update --force", name)]
     or_undo = ""
     # A paused rollback is what the user has just asked for, and another would return to the update that failed.
-    if service.previous_spec is not None and _update_state(service) == rollback.PAUSED:
+    if service.previous_spec is not None and service.update_state == rollback.PAUSED:
         commands.append(undo_command(view, service))
         or_undo = ", or undo it"
     tasks = view.tasks.by_service(service.id)

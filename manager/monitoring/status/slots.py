@@ -85,7 +85,7 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
     """Returns what is wrong with a service's slots, such as tasks that fail or find no node. The result is sorted
     by the kind of trouble, and then with the oldest first. For a job, only its present run counts.
     """
-    run = service.job_status.job_iteration.index if service.job_status is not None else None
+    run = service.job_run
     tasks = view.tasks.by_service(service.id)
     suspects = [task for task in tasks if task.job_iteration == run and _is_suspect(task, now)]
     if not suspects:

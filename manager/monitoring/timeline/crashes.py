@@ -28,7 +28,7 @@ from pyswarm.manager.monitoring.timeline.entries import (
     is_repetition,
     recent_entries,
 )
-from pyswarm.manager.tasks.orchestrator.details import ended_unasked
+from pyswarm.manager.tasks.orchestrator.details import ended_unasked, was_cut_short
 
 #: A restart delay of this length is a schedule.
 _SCHEDULE_DELAY_S = 60.0
@@ -56,7 +56,7 @@ def has_crashed(old: Task, new: Task) -> bool:
 def crash_entry(tx: Transaction, timeline: Timeline, task: Task) -> TimelineEntry:
     """Returns the entry that counts a task's crash: a new entry, or the entry of the earlier crashes."""
     status, node = task.status, tx.view.nodes.display_name(task.node_id)
-    is_interrupted = status.was_interrupted and TaskCause.DISCONNECTED not in status.causes
+    is_interrupted = was_cut_short(task)
     reason = (node,) if is_interrupted else (str(_exit_code(status)), *sorted(status.causes))
     key = "/".join((task.service_id, *reason))
     entry = TimelineEntry(

@@ -146,7 +146,7 @@ def _job_result(service: Service, tasks: Iterable[Task]) -> bool | None:
     The result is True once the run is complete, False while one of its replicas (slots) has a failed task and no
     completed task, and None otherwise.
     """
-    run = service.job_status.job_iteration.index if service.job_status is not None else 0
+    run = service.job_run or 0
     present = [task for task in tasks if (task.job_iteration or 0) == run]
     complete = {task.slot_key for task in present if task.status.state is TaskState.COMPLETE}
     others = [task for task in present if task.slot_key not in complete]

@@ -350,6 +350,4 @@ def _made_because(version: ServiceVersion, action: CreateTask) -> str:
 
 def _iteration(service: Service) -> int | None:
     """Returns the number of a job's current run, or None if the service is not a job."""
-    if not service.spec.mode.is_job:
-        return None
-    return service.job_status.job_iteration.index if service.job_status is not None else 0
+    return (service.job_run or 0) if service.spec.mode.is_job else None

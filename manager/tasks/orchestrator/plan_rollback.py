@@ -31,12 +31,12 @@ _REQUESTED: Final = UpdateFacts(UpdateCause.REQUESTED)
 
 def is_active(service: Service) -> bool:
     """Returns whether an update or a rollback of the service is under way, and not paused."""
-    return _state(service) in (UPDATING, ROLLBACK_STARTED)
+    return service.update_state in (UPDATING, ROLLBACK_STARTED)
 
 
 def is_halted(service: Service) -> bool:
     """Returns whether a rolling update or a rollback of the service is paused."""
-    return _state(service) in (PAUSED, ROLLBACK_PAUSED)
+    return service.update_state in (PAUSED, ROLLBACK_PAUSED)
 
 
 def is_unfinished(service: Service) -> bool:
@@ -56,7 +56,7 @@ def config_of(service: Service) -> UpdateConfig:
     update configuration.
     """
     spec = service.spec
-    config = spec.rollback_config if _state(service) == ROLLBACK_STARTED else spec.update_config
+    config = spec.rollback_config if service.update_state == ROLLBACK_STARTED else spec.update_config
     return config or UpdateConfig()
 
 
@@ -72,17 +72,17 @@ def monitor_s(config: UpdateConfig) -> float:
 
 def is_going_back(service: Service) -> bool:
     """Returns whether a rollback of the service is under way, and not paused."""
-    return _state(service) == ROLLBACK_STARTED
+    return service.update_state == ROLLBACK_STARTED
 
 
 def is_in_rollback(service: Service) -> bool:
     """Returns whether a rollback of the service is under way or paused."""
-    return _state(service) in (ROLLBACK_STARTED, ROLLBACK_PAUSED)
+    return service.update_state in (ROLLBACK_STARTED, ROLLBACK_PAUSED)
 
 
 def has_gone_back(service: Service) -> bool:
     """Returns whether the service's latest change is a rollback, which may be unfinished."""
-    return is_in_rollback(service) or _state(service) == ROLLBACK_COMPLETED
+    return is_in_rollback(service) or service.update_state == ROLLBACK_COMPLETED
 
 
 def started(at: datetime, waits_for: str = "", cause: UpdateCause | None = None) -> UpdateStatus:
@@ -119,7 +119,7 @@ def waited_for(service: Service) -> str:
     """Returns the part of the status message of the service's rolling update that says which services it waits
     for, such as ``waiting for db to be updated``, or an empty string.
     """
-    return _facts(service).reason if _state(service) == UPDATING else ""
+    return _facts(service).reason if service.update_state == UPDATING else ""
 
 
 def rolling_back(at: datetime, facts: UpdateFacts = _REQUESTED) -> UpdateStatus:
@@ -160,7 +160,7 @@ def when_failed(service: Service, facts: UpdateFacts) -> act.SetUpdateStatus | a
     previous spec. With the failure action ``continue`` this is not called for failed tasks; when an update makes
     no progress, ``continue`` acts like ``pause``.
     """
-    if _state(service) == ROLLBACK_STARTED:
+    if service.update_state == ROLLBACK_STARTED:
         return _halt(service, ROLLBACK_PAUSED, _with_note(facts, service))
     if goes_back_on_failure(service):
         return act.RollBack(facts)
@@ -186,10 +186,6 @@ def _status(
 ) -> UpdateStatus:
     message = message_of(state, facts)
     return UpdateStatus(state=state, started_at=began_at, completed_at=completed_at, message=message, facts=facts)
-
-
-def _state(service: Service) -> str:
-    return service.update_status.state if service.update_status is not None else ""
 
 
 def _facts(service: Service) -> UpdateFacts:

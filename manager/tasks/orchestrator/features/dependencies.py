@@ -167,7 +167,7 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
     """Returns how many replicas of ``service`` meet the condition of a dependency on it (started, healthy or
     completed), and how many must meet it.
     """
-    iteration = service.job_status.job_iteration.index if service.job_status is not None else None
+    iteration = service.job_run
     if service.spec.mode.is_job:
         tasks = [t for t in tasks if t.job_iteration == iteration]
         if not tasks and service.schedule == ScheduleStatus():
