@@ -18,6 +18,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 
 #: The characters that a shell interprets between double quotes.
 _SPECIAL_IN_DOUBLE_QUOTES = re.compile(r'["$`\\!]')
@@ -82,7 +83,7 @@ def _spelled(start: str, arguments: Iterable[str | Option], quote: Callable[[str
     of options are quoted with ``quote``. If an operand other than ``-`` begins with a dash, ``--`` is put before
     it, and later options move before the ``--``.
     """
-    words = [quote(word) for word in shlex.split(start)]
+    words = [quote(word) for word in _words_of(start)]
     last_operands: list[str] = []
     if "--" in words:
         end_of_options = words.index("--")
@@ -97,6 +98,12 @@ def _spelled(start: str, arguments: Iterable[str | Option], quote: Callable[[str
     if last_operands:
         words += ["--", *last_operands]
     return " ".join(words)
+
+
+@lru_cache(maxsize=256)
+def _words_of(start: str) -> tuple[str, ...]:
+    """Returns the shell words of a text. They are cached, as a status suggests one command for many services."""
+    return tuple(shlex.split(start))
 
 
 def _option_text(given: Option, quote: Callable[[str], str]) -> str:

@@ -172,7 +172,7 @@ class TaskStatus(Object, frozen=True):
     @property
     def can_serve(self) -> bool:
         """Whether the task's container runs, is healthy and is not paused."""
-        return self.state is TaskState.RUNNING and not (self.is_out_of_service or self.is_paused)
+        return self.state is TaskState.RUNNING and not (self.is_out_of_service or (self.causes and self.is_paused))
 
     @property
     def is_stopped(self) -> bool:

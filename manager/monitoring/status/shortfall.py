@@ -83,7 +83,8 @@ def shortfall_of(view: View, service: Service, counts: ServiceStatus, now: datet
         return Shortfall(excused=starting, condition=updating or Condition.STARTING)
     tasks, waits = view.tasks.by_service(service.id), _Waits(view)
     # Leaving out the replicas that ``counts`` has as running keeps the status of a large service quick.
-    counted_slots = {task.slot_key for task in tasks if task.is_serving and is_on_live_node(view, task)}
+    serving = [task for task in tasks if task.is_serving]
+    counted_slots = {task.slot_key for task in serving if is_on_live_node(view, task)}
     lacking = replicas_of(service, (t for t in tasks if t.slot_key not in counted_slots), view.nodes.get, now)
     resting = [_RESTING[replica.state] for replica in lacking if replica.state in _RESTING]
     gaps = [waits.gap(service, replica) for replica in lacking if replica.state not in _RESTING]
@@ -92,7 +93,7 @@ def shortfall_of(view: View, service: Service, counts: ServiceStatus, now: datet
     unexcused = [gap for gap in gaps if now > gap.excused_until]
     if counts.running_tasks:
         overdue = [gap for gap in unexcused if now - gap.since > PROGRESS_GRACE]
-        if overdue and now - _last_gain(view, service) <= PROGRESS_GRACE:
+        if overdue and now - _last_gain(serving) <= PROGRESS_GRACE:
             overdue = []
     else:
         lost_at = max((ready_until(t, view.nodes.get(t.node_id)) for t in tasks if has_run(t)), default=EPOCH)
@@ -125,16 +126,18 @@ def _count_if_only_starting(view: View, service: Service, counts: ServiceStatus,
     """Returns how many replicas start within their terms if all other replicas are ready, and otherwise 0. This
     quick test spares a closer look when a whole swarm starts.
     """
-    wanted = [task for task in view.tasks.by_service(service.id) if task.is_wanted]
+    tasks = view.tasks.by_service(service.id)
+    if not any(task.status.state is TaskState.STARTING for task in tasks):
+        return 0
+    wanted = [task for task in tasks if task.is_wanted]
     starting = sum(now <= starts_until(task) for task in wanted)
     slots = {task.slot_key for task in wanted}
     return starting if starting + counts.running_tasks == len(wanted) == len(slots) == counts.desired_tasks else 0
 
 
-def _last_gain(view: View, service: Service) -> datetime:
-    """Returns when the service last gained a ready task. A restart is no gain."""
-    tasks = (task for task in view.tasks.by_service(service.id) if task.is_serving and not task.restarts)
-    return max((task.status.running_since or EPOCH for task in tasks), default=EPOCH)
+def _last_gain(serving: Sequence[Task]) -> datetime:
+    """Returns when the service with these serving tasks last gained a ready task. A restart is no gain."""
+    return max((task.status.running_since or EPOCH for task in serving if not task.restarts), default=EPOCH)
 
 
 def _stops_until(view: View, task: Task) -> datetime:
