@@ -10,7 +10,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "a project's new service goes to the volume of that name, also after down",
         (
             Edit("Namesakes.locate", "elif follows_by_name(service):", "elif False:"),
-            Edit("_is_awaited", "return not service", "return False and not service"),
+            Edit("_is_awaited", "return may_wait", "return False and may_wait"),
             Edit("Namesakes.awaited_by", "if service.spec.mode.is_job:", "if True:"),
             Edit("StartGate.refusal", "elif owed:", "elif False:"),
         ),

@@ -47,11 +47,19 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     safeguard(
         "job-ignores-stack-volume",
-        "a job prefers the host of its stack's volume",
-        "_place_beside_stack",
-        "if not node_ids or",
-        "if True or",
-        f"{_TESTS}::test_a_job_runs_on_the_host_of_the_volume_that_its_stack_has_made",
+        "a job runs only on its stack's volume",
+        "Namesakes.of_stack_for",
+        "found = of_services or (",
+        "found = (",
+        f"{_TESTS}::test_each_run_of_a_job_waits_for_the_volume_of_its_stack",
+    ),
+    safeguard(
+        "job-ignores-left-volume",
+        "a job waits for the volume that a removed service of its stack has left",
+        "Namesakes._is_left_by_stack",
+        "return any(",
+        "return False and any(",
+        f"{_TESTS}::test_a_job_waits_for_the_volume_of_another_job_or_of_a_removed_service",
     ),
     safeguard(
         "fallback-volume-awaited",
@@ -59,6 +67,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "_is_fallback",
         "return is_alone and",
         "return False and",
-        f"{_TESTS}::test_no_service_waits_for_the_volume_on_which_a_job_has_fallen_back",
+        f"{_TESTS}::test_no_service_waits_for_the_volume_that_a_job_has_had_before_its_stack",
     ),
 )

@@ -8,7 +8,8 @@
 4. The services of a stack share a volume that was there before them, or that only the stack's jobs have used.
 5. A stack's new service waits for the only volume of a name that its constraints allow, if that volume is unused
    and no task has made a volume of that name. In a Compose project, a name means one volume, so a service waits
-   for that volume whatever its constraints are. A job never waits. A warning says what a replica waits for.
+   for that volume whatever its constraints are. A job also waits for the volume of its stack's other
+   services. A warning says what a replica waits for.
 6. If there are several volumes to choose from, a warning says how to choose. A service without replicas takes only
    a volume for which it would wait, as its constraints may change before it starts.
 
@@ -83,7 +84,7 @@ def slot_name(service: Service, slot: int) -> str:
 def _is_settled(view: View, service: Service, task: Task, name: str) -> bool:
     """Returns whether the swarm's records leave no choice of the task's volume or path ``name``."""
     if service.spec.mode.is_job and namesakes_in(view, name).of_stack_for(service):
-        return False  # each run goes to the stack's volume if it can
+        return False  # each run needs the stack's volume, and may get a warning
     if is_path(name) or view.volumes.claimed_by(claim_of(task), name):
         return True
     records = volumes_named(view, name)
@@ -184,7 +185,9 @@ class FirstClaims:
         slot = Slot(task.service_id, task.slot)
         group = self._groups.group_of(task) or Group((slot,), {task.service_id: self._service}, ())
         obstacles = self._obstacles(task, group, candidates)
-        awaited = {name: self._awaited_node(task, name, found) for name, found in candidates.items()}
+        awaited = {
+            name: self._awaited_node(task, name, found, obstacles[name]) for name, found in candidates.items()
+        }
         home_id = next(filter(None, awaited.values()), "") or self._best_node(task, obstacles)
         for spec in replica.volumes:
             name, found = spec.name, candidates[spec.name]
@@ -289,14 +292,20 @@ class FirstClaims:
         """Returns the candidates whose nodes the service's constraints allow."""
         return [each for each in candidates if fits(self._constraints, self._view.nodes.find(each.node_id))]
 
-    def _awaited_node(self, task: Task, name: str, candidates: Sequence[_Candidate]) -> str:
-        """Returns the ID of the node for whose volume the task waits by rule 5, or an empty text."""
+    def _awaited_node(
+        self, task: Task, name: str, candidates: Sequence[_Candidate], obstacles: Mapping[str, str]
+    ) -> str:
+        """Returns the ID of the node for whose volume the task waits by rule 5, or an empty text. ``obstacles``
+        says why the task cannot take each of the candidates now, by node ID.
+        """
+        if namesakes_in(self._view, name).of_stack_for(self._service):
+            return min(obstacles, key=lambda node_id: (bool(obstacles[node_id]), node_id), default="")
         choices = self._choices(candidates)
         if follows_by_name(self._service):
             if len(candidates) == 1:
                 return candidates[0].node_id
             return choices[0] if len(choices) == 1 else ""
-        if not self._stack or not self._has_new_mount or self._service.spec.mode.is_job:
+        if not self._stack or not self._has_new_mount:
             return ""
         if name in self._taken or self._has_data(task) or any(candidate.is_known for candidate in candidates):
             return ""
@@ -315,7 +324,7 @@ class FirstClaims:
         """Returns why the task cannot take each of the candidates, by the volume's name and then by the node's ID.
         The text is empty if the task can.
         """
-        if (home_ids := self._index.stack_nodes(task) or self._index.nodes_for(task)) is None:
+        if (home_ids := self._index.nodes_for(task)) is None:
             home_ids = self._groups.nodes_for(task)
 
         def obstacle(candidate: _Candidate) -> str:

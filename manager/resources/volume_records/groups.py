@@ -307,10 +307,13 @@ class Groups:
         """Returns the volume of this name that the next task of this slot has to use. None if there is no such
         volume yet, or if a user has to choose among several.
         """
-        namesakes = self._named(name)
+        namesakes, service = self._named(name), self._services[slot.service_id]
         if (claimed := namesakes.claimed.get(slot)) is not None:
-            return claimed
-        task = next_task(self._services[slot.service_id], slot.number)
+            # A stack's job leaves a volume of its own for that of its stack.
+            of_stack = namesakes.of_stack_for(service)
+            if not of_stack or claimed in of_stack:
+                return claimed
+        task = next_task(service, slot.number)
         spec = next((spec for spec in named_volumes(task) if spec.name == name), VolumeSpec(name=name))
         location = namesakes.locate(task, spec, {})
         return location.volumes[0] if location is not None and len(location.volumes) == 1 else None

@@ -163,8 +163,8 @@ class VolumeIndex:
         return follows_data(task, self._services.get)
 
     def _locations(self, task: Task) -> list[Location]:
-        """Returns where each of the task's volumes is that is not new. That includes a project's volume which
-        another task is about to create, whose placement is planned but not stored yet.
+        """Returns where each of the task's volumes is that is not new. That includes a project's volume, and for
+        a job its stack's volume, which another task is about to create, whose placement is not stored yet.
         """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return []
@@ -177,38 +177,23 @@ class VolumeIndex:
                 node_id = next((node_id for node_id, slots in planned.items() if slots.total()), "")
                 if node_id:
                     found.append(Location([Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id)]))
+            elif self.is_of_stack_job(task) and (of_stack := self._planned_by_stack(spec, task)):
+                found.append(Location(of_stack, is_any=True))
         return found
 
-    def stack_nodes(self, task: Task) -> frozenset[str]:
-        """Returns the ids of the nodes on which a job's task would find a volume of its stack's services, and all
-        its other volumes. The set is empty for the task of any other service.
+    def _planned_by_stack(self, spec: VolumeSpec, task: Task) -> list[Volume]:
+        """Returns stand-ins for the volumes that the other services in the stack of a job's task are about to
+        claim.
         """
-        service = self._services.get(task.service_id)
-        if service is None or not stack_of_job(service) or not self._follows(task):
-            return frozenset()
-        shared, others = [], []
-        for spec in named_volumes(task):
-            namesakes = self._named(spec.name)
-            if of_stack := namesakes.of_stack_for(service):
-                own = namesakes.claimed.get((task.service_id, task.slot))
-                shared += [volume for volume in of_stack if volume is own] or of_stack
-            elif (location := namesakes.locate(task, spec, self._planned.get(spec.name, {}))) is not None:
-                others.append(location)
-            else:
-                shared += self._planned_by_stack(spec, stack_of_job(service))
-        return self._nodes_with_all(task, [Location(shared, is_any=True), *others])
-
-    def _planned_by_stack(self, spec: VolumeSpec, stack: str) -> list[Volume]:
-        """Returns stand-ins for the volumes that the stack's services, apart from jobs, are about to claim."""
-        found = []
+        stack, found = task.service_labels.get(STACK_LABEL), []
         for node_id, slots in self._planned.get(spec.name, {}).items():
-            users = (user.spec for user in map(self._services_by_name.get, slots) if user is not None)
-            if any(user.labels.get(STACK_LABEL) == stack and not user.mode.is_job for user in users):
+            users = (user for user in map(self._services_by_name.get, slots) if user is not None)
+            if any(user.spec.labels.get(STACK_LABEL) == stack and user.id != task.service_id for user in users):
                 found.append(Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id))
         return found
 
     def is_of_stack_job(self, task: Task) -> bool:
-        """Returns whether the task belongs to a job that prefers the volumes of its stack's services."""
+        """Returns whether the task belongs to a job that waits for the volumes of its stack."""
         service = self._services.get(task.service_id)
         return service is not None and bool(stack_of_job(service)) and bool(task.spec.container_spec.mounts)
 
@@ -285,7 +270,9 @@ class VolumeIndex:
             quoted_command("pyswarm service update", option("--volume-placement", placement), task.service_name)
             for placement in ("free", "follow")
         )
-        return f", or keep it and start empty on another node with {free} and then {follow}"
+        # A job that follows its data again would return to its stack's volume.
+        afterwards = "" if self.is_of_stack_job(task) else f" and then {follow}"
+        return f", or keep it and start empty on another node with {free}{afterwards}"
 
     def advice(self, task: Task, find: Callable[[str], Node | None]) -> str:
         """Returns the end of a message: what a user can do if the node with the task's data does not accept the

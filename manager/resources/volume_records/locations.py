@@ -4,9 +4,9 @@
 2. In a Compose project, a name normally means one volume in the whole swarm, whichever service mounts it.
 3. Elsewhere, a name means a separate volume on each node. A slot without a claim gets the volume that it had under
    an earlier service of the same name, or else a restored volume, or else a volume that no service uses.
-4. Outside projects, a job waits only for a volume that it has used itself, and never for the volume of its stack's
-   services. The scheduler tries the node of that volume first. Likewise, a stack's service prefers a volume that
-   only the stack's jobs use, and never waits for that volume.
+4. A stack's job waits for its stack's volume (``Namesakes.of_stack_for``). A job outside stacks waits only for a
+   volume that it has used itself. A stack's service prefers a volume that only the stack's jobs use, and never
+   waits for that volume.
 5. Global services and services with ``--volume-placement free`` do not follow their data.
 
 ``start_gate.py`` checks each placement with rules of its own.
@@ -143,18 +143,37 @@ class Namesakes:
         return [volume for volume in restored if Dataset(volume).removed_host is None or not volume.claims]
 
     def of_stack_for(self, job: Service) -> list[Volume]:
-        """Returns the volumes that the services in the job's stack use, apart from its jobs. The list is empty for
-        a service that is no job, is in no stack, or is in a Compose project.
+        """Returns the volumes in which the job's stack has its data, and of which the job has to use one. The list
+        is empty for a service that is no job, is in no stack, or is in a Compose project.
+
+        These are the volumes that the stack's services use, apart from its jobs. Without any, they are the volumes
+        that the stack's other jobs use or its former services have left, unless a volume was restored or the job
+        has another volume already.
         """
         if not (stack := stack_of_job(job)):
             return []
-        found = []
-        # No task starts on a volume of which a newer copy is known.
-        for volume in (volume for volume in self._volumes if not volume.replication.newer_node_id):
-            users = (user.spec for user in users_of_volume(volume, self._find, self._find_named))
-            if any(user.labels.get(STACK_LABEL) == stack and not user.mode.is_job for user in users):
-                found.append(volume)
-        return found
+        of_services, of_others, own = [], [], []
+        for volume in self._volumes:
+            users = users_of_volume(volume, self._find, self._find_named)
+            specs = [user.spec for user in users if user.spec.labels.get(STACK_LABEL) == stack]
+            if any(not spec.mode.is_job for spec in specs):
+                of_services.append(volume)
+            elif any(spec.name != job.spec.name for spec in specs) or self._is_left_by_stack(volume, job):
+                of_others.append(volume)
+            if any(spec.name == job.spec.name for spec in specs):
+                own.append(volume)
+        if own:
+            of_others = [volume for volume in of_others if volume in own]
+        found = of_services or ([] if self._restored else of_others)
+        # No task starts on a volume of which a newer copy is known, so the job waits there only if it must.
+        return [volume for volume in found if not volume.replication.newer_node_id] or found
+
+    def _is_left_by_stack(self, volume: Volume, job: Service) -> bool:
+        """Returns whether the volume has the label of the job's stack, and the data of a service that was removed."""
+        data = Dataset(volume)
+        if volume.spec.labels.get(STACK_LABEL) != stack_of_job(job) or not data.is_irreplaceable:
+            return False
+        return any(claim.slot and self._find_named(claim.service_name) is None for claim in volume.claims)
 
     def of_jobs_for(self, service: Service) -> list[Volume]:
         """Returns the volumes that only the jobs in the service's stack use. The list is empty for a job, and once
@@ -195,8 +214,8 @@ class Namesakes:
         service = self._find(task.service_id)
         own = self.claimed.get((task.service_id, task.slot))
         if service is not None and (of_stack := self.of_stack_for(service)):
-            volumes = [own] if own is not None and own not in of_stack else []
-        elif own is not None:
+            return Location(of_stack, is_any=True)
+        if own is not None:
             volumes = [own]
         elif is_path(spec.name):
             volumes = _path_for(task, self._volumes, self._find)
@@ -253,7 +272,8 @@ class Namesakes:
 
 def _is_awaited(volume: Volume, service: Service) -> bool:
     """Returns whether a slot waits for a volume that it has not claimed, rather than merely prefers its node."""
-    return not service.spec.mode.is_job and Dataset(volume).is_irreplaceable
+    may_wait = not service.spec.mode.is_job or bool(stack_of_job(service))
+    return may_wait and Dataset(volume).is_irreplaceable
 
 
 def _path_for(task: Task, volumes: Collection[Volume], find: FindService) -> list[Volume]:

@@ -7,9 +7,9 @@ A recorded copy counts even if its host is lost or removed, or no longer has it.
 3. No service uses the copy, and the task's service has too few other slots without a volume to take all such
    copies. Another stack's copy does not count, and neither does one that a global service has left.
 
-Services that do not follow their data are owed nothing. Outside projects, a job is owed only what it has used
-itself, and so is a task whose volume is a cache, has the option ``device``, or was never made. A job is owed no
-volume of a name that its stack's services use, but does not start on such a volume while its data is incomplete.
+Services that do not follow their data are owed nothing. A stack's job is owed its stack's volume. Apart from that,
+a job outside projects is owed only what it has used itself, and so is a task whose volume is a cache, has the
+option ``device``, or was never made.
 
 A database also waits until its slot's former task has stopped on the node, and until the database of a removed
 service has stopped on its volume or path. If other hosts may reach its data, it waits for the former writers on
@@ -92,7 +92,7 @@ class StartGate:
         """Returns the copies of which the task has to get one. ``here`` is the record on its intended node."""
         view = self._view
         if service.spec.mode.is_job and (of_stack := namesakes_in(view, spec.name).of_stack_for(service)):
-            return [volume for volume in of_stack if volume == here]
+            return of_stack
         used = view.volumes.claimed_by(claim_of(task), spec.name)
         if own := [v for v in used if any((c.service_id, c.slot) == (service.id, task.slot) for c in v.claims)]:
             return own

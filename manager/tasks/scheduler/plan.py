@@ -2,7 +2,7 @@
 
 1. A task gets only a node that passes all its filters (``filters.py``). A task whose volumes have data gets only
    the node with that data, unless its service is global or has ``--volume-placement free``. A stack's job
-   goes to the node of its stack's volume if it fits there.
+   gets only a node with its stack's volume.
 2. Tasks of one spec are placed one after the other, each on the node that ranks first. The ranking considers the
    spread over labels, if the service asks for it, then the fewest tasks of the service, then the fewest tasks.
    Nodes on which the service keeps failing come last, as far as the spread allows. Some nodes are tried before the
@@ -236,7 +236,7 @@ def plan_placements(
         for tasks in lists:
             with contain(owner_of(tasks[0])):
                 # Tasks with data go first, so that no task that could run anywhere takes their room. A
-                # stack's jobs follow its services, whose volumes they prefer.
+                # stack's jobs follow its services, whose volumes they need.
                 is_job = snapshot.volumes.is_of_stack_job(tasks[0])
                 batches.append(((_batch_order(tasks[0], snapshot), is_free, is_job), tasks))
     for _, tasks in sorted(batches, key=lambda batch: batch[0]):
@@ -315,9 +315,6 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
         if task.spec.pyswarm.network_service and snapshot.owners is not None:
             yield _join_owner(task, snapshot.owners.task_for(task), snapshot)
             continue
-        if placement := _place_beside_stack(task, snapshot):
-            yield placement
-            continue
         nodes = snapshot.nodes_for(task)
         if nodes is not None:
             why = _HAS_DATA if snapshot.groups.port_host(task) is None else _HAS_PORTS
@@ -352,20 +349,6 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             continue
         err = choosers[False].explain()
         yield _last_resort(task, snapshot) or _unplaced(task, err)
-
-
-def _place_beside_stack(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
-    """Places a job's task on a node that has the volume of its stack's services. Returns None if there is no such
-    node, or if the task does not fit there.
-    """
-    node_ids = snapshot.volumes.stack_nodes(task)
-    if not node_ids or snapshot.groups.group_of(task) is not None:
-        return None
-    # The stack's volume has its disk space already.
-    requirements = msgspec.structs.replace(snapshot.requirements_of(task), new_volumes=())
-    if (load := _best_of(node_ids, task, requirements, snapshot)) is None:
-        return None
-    return _assign(task, load, snapshot, requirements, "the volume of its stack is on this node")
 
 
 def _place_first_of_group(
@@ -518,8 +501,11 @@ def _follow_data(
     Otherwise the result has the error to store for the task, or is None if the task has that error already.
     ``why`` goes into the task's history.
     """
-    load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
-    if load is not None:
+    node_ids = requirements.data_nodes or frozenset()
+    # If a stack has the volume on several nodes, its job returns to the volume of its last run if it can.
+    former_ids = node_ids & snapshot.volumes.preferred(task) if snapshot.volumes.is_of_stack_job(task) else ()
+    load = _best_of(former_ids, task, requirements, snapshot) if former_ids else None
+    if load := load or _best_of(node_ids, task, requirements, snapshot):
         return _assign(task, load, snapshot, requirements, why)
     return _last_resort(task, snapshot) or _unplaced(task, _data_reason(task, requirements, snapshot))
 

@@ -70,6 +70,13 @@ class User:
         task = max(view.tasks.by_service(view.services.find(job).id), key=lambda task: task.created_at)
         return self.world.host(task.node_id).name
 
+    def wait_of(self, job: str) -> str:
+        """Returns why the job's latest task, which must have no host, waits."""
+        view = self.world.store.view
+        task = max(view.tasks.by_service(view.services.find(job).id), key=lambda task: task.created_at)
+        assert not task.is_placed
+        return task.status.err
+
     def adopt(self, output: str, hostname: str) -> None:
         """Runs the ``volume adopt`` command that the output suggests, for this host."""
         (command,) = re.findall(r"'pyswarm (volume adopt [^']*)'", output)
@@ -245,22 +252,80 @@ def test_a_job_runs_on_the_host_of_the_volume_that_its_stack_has_made(user: User
     assert user.host_of("shop_dump") == hostname
 
 
-def test_a_job_does_not_wait_for_the_volume_of_its_stack(user: User) -> None:
+def test_a_new_job_waits_for_the_volume_of_its_stack(user: User) -> None:
     user.deploy(db=on("h3"))
     user.run("node update --availability pause h3")
-    assert f"shop_dump.0 {EMPTY} shop_data, although h3 has" in user.deploy(db=on("h3"), dump=JOB)
-    assert user.host_of("shop_dump") != "h3"
+    output = user.deploy(db=on("h3"), dump=JOB)
+    assert "shop_dump.0 needs the volume shop_data on h3, and may have to wait: h3 is paused" in output
+    assert "the data of volume shop_data (slot 0) is on h3, which is paused" in user.wait_of("shop_dump")
+    user.run("node update --availability active h3")
+    assert user.host_of("shop_dump") == "h3"
 
 
-def test_each_run_of_a_job_prefers_the_volume_of_its_stack_and_does_not_wait(user: User) -> None:
+def test_each_run_of_a_job_waits_for_the_volume_of_its_stack(user: User) -> None:
     user.deploy(db=on("h3"))
-    user.deploy(db=on("h3"), dump=JOB)
-    user.run("node update --availability pause h3")
-    assert f"shop_dump.0 {EMPTY}" in user.run("service update -d --force shop_dump")
-    assert user.host_of("shop_dump") != "h3"
+    user.deploy(db=on("h3"), dump=JOB | {"replicas": 2})
+    assert {task.node_id for task in user.world.store.view.tasks.values()} == {user.world.host("h3").id}
+    user.run("node update --availability drain h3")
+    assert "may have to wait: h3 is drained" in user.run("service update -d --force shop_dump")
+    assert "is on h3, which is drained" in user.wait_of("shop_dump")
     user.run("node update --availability active h3")
     assert "volume" not in user.run("service update -d --force shop_dump")
     assert user.host_of("shop_dump") == "h3"
+    assert [host.name for host in user.world.hosts if "shop_data" in host.volumes] == ["h3"]
+
+
+def test_a_job_whose_constraints_rule_out_its_stacks_volume_waits_until_it_is_freed(user: User) -> None:
+    user.deploy(db=on("h3"))
+    assert "shop_dump.0 needs the volume shop_data on h3" in user.deploy(db=on("h3"), dump=JOB | on("h1"))
+    (command,) = re.findall(r"start empty on another node with 'pyswarm ([^']*)'", user.wait_of("shop_dump"))
+    user.run(f"{command} -d")
+    assert user.host_of("shop_dump") == "h1"
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize("writer", [on("h3"), JOB | on("h3")])
+def test_a_job_waits_for_the_volume_of_another_job_or_of_a_removed_service(
+    user: User, writer: dict[str, Any], is_removed: bool
+) -> None:
+    user.deploy(writer=writer)
+    if is_removed:
+        user.run("service rm shop_writer")
+    user.run("node update --availability drain h3")
+    user.deploy(dump=JOB)
+    assert "is on h3, which is drained" in user.wait_of("shop_dump")
+    user.run("node update --availability active h3")
+    assert user.host_of("shop_dump") == "h3"
+
+
+def test_a_job_that_is_deployed_again_waits_for_its_earlier_volume(user: User) -> None:
+    user.deploy(dump=JOB | on("h3"))
+    user.run("service rm shop_dump")
+    user.run("node update --availability drain h3")
+    user.deploy(dump=JOB)
+    assert "is on h3, which is drained" in user.wait_of("shop_dump")
+
+
+def test_a_job_waits_for_the_only_volume_that_the_hosts_had_before_its_stack(user: User) -> None:
+    user.has("shop_data", 3)
+    user.run("node update --availability drain h3")
+    user.deploy(dump=JOB)
+    assert "is on h3, which is drained" in user.wait_of("shop_dump")
+
+
+def test_a_job_keeps_to_one_of_its_stacks_volumes_while_it_can(user: User) -> None:
+    user.deploy(db={"replicas": 2, "placement": {"constraints": ["node.role==worker"]}})
+    user.deploy(db={"replicas": 2, "placement": {"constraints": ["node.role==worker"]}}, dump=JOB)
+    first = user.host_of("shop_dump")
+    user.run(
+        f"service create -d --no-resolve-image --name busy --replicas 3 --constraint node.hostname=={first} db"
+    )
+    user.run("service update -d --force shop_dump")
+    assert user.host_of("shop_dump") == first
+    user.run(f"node update --availability pause {first}")
+    user.run("service update -d --force shop_dump")
+    assert user.host_of("shop_dump") != first
+    assert sum("shop_data" in host.volumes for host in user.world.hosts) == 2
 
 
 @pytest.mark.parametrize("is_partial", [False, True])
@@ -280,12 +345,15 @@ def test_a_job_does_not_run_on_a_volume_of_its_stack_that_lacks_data(user: User,
     assert "volume shop_data lacks its data on h3" in user.world.run(store.update(refusal))
 
 
-def test_a_job_stays_with_a_volume_of_its_own(user: User) -> None:
-    user.deploy(db=on("h3"), dump=JOB | on("h1"))
+def test_a_job_with_a_volume_of_its_own_on_another_host_is_told_to_move_it(user: User) -> None:
+    user.deploy(dump=JOB | on("h1"))
     user.run("service update -d --mount-add source=dumps,target=/dumps shop_dump")
+    user.deploy(db=on("h3"))
     output = user.run("service update -d --constraint-rm node.hostname==h1 shop_dump")
     assert "its other data is on another host" in output
-    assert user.host_of("shop_dump") == "h1"
+    (command,) = re.findall(r"'pyswarm (volume move [^']*)'", user.wait_of("shop_dump"))
+    user.run(command)
+    assert user.host_of("shop_dump") == user.host_of("shop_db")
 
 
 def test_a_job_that_is_deployed_first_keeps_no_service_of_its_stack_from_the_data(user: User) -> None:
@@ -325,19 +393,20 @@ def test_a_warning_says_that_a_replica_may_share_a_volume_with_a_container(user:
 
 
 @pytest.mark.parametrize("command", ["service update -d --force shop_dump", "service rm shop_dump"])
-def test_no_service_waits_for_the_volume_on_which_a_job_has_fallen_back(user: User, command: str) -> None:
+def test_no_service_waits_for_the_volume_that_a_job_has_had_before_its_stack(user: User, command: str) -> None:
+    user.deploy(dump=JOB)
+    user.run(f"node update --availability pause {(own := user.host_of('shop_dump'))}")
+    assert own != "h3"
     user.deploy(db=on("h3"))
-    user.run("node update --availability pause h3")
-    user.deploy(db=on("h3"), dump=JOB)
-    assert user.host_of("shop_dump") != "h3"
-    user.run("node update --availability active h3")
+    user.run(f"node update --availability active {own}")
     user.run(command)
     user.deploy(db=on("h3"), web=on("h3"))
     assert len(user.data("shop_web")) == 1
 
 
 def test_no_service_prefers_the_volume_that_a_job_has_left(user: User) -> None:
-    user.deploy(db=on("h3"), dump=JOB | on("h2"))
+    user.deploy(dump=JOB | on("h2"))
+    user.deploy(db=on("h3"))
     user.run("service update -d --constraint-rm node.hostname==h2 shop_dump")
     assert user.host_of("shop_dump") == "h3"
     user.create("--constraint node.hostname==h2", "other", "busy")
