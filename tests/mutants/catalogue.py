@@ -66,6 +66,7 @@ import of_releases
 import of_remote
 import of_replacements
 import of_replication
+import of_restores
 import of_revocation
 import of_routed
 import of_saved_logs
@@ -134,6 +135,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_timeline.MUTANTS,
     *of_isolated_networks.MUTANTS,
     *of_confined_stacks.MUTANTS,
+    *of_restores.MUTANTS,
     *of_revocation.MUTANTS,
     *of_images.MUTANTS,
     *of_operations.MUTANTS,

@@ -20,6 +20,7 @@ from pyswarm.manager.access.users.confined_stacks import confined_stacks, is_nam
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
 from pyswarm.manager.access.users.visibility import callers_view, sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.ownership import awaits_stack
 from pyswarm.manager.resources.volume_records.paths import paths_on
 
 
@@ -68,7 +69,7 @@ def require_own_volumes(
     for use in uses:
         if use.stack in user.stacks:
             ranks[use.names] = max(use.rank, ranks.get(use.names, 0))
-    foreign = [use for use in uses if use.stack not in user.stacks]
+    foreign = [use for use in (*uses, *_reserved_restores(view, user.stacks)) if use.stack not in user.stacks]
     suspected = _suspected_owners(view, on_nodes, user.stacks)
     for mount, names in mounts:
         rivals = (*foreign, *suspected) if _stack_label_of(mount) else foreign
@@ -227,6 +228,18 @@ def _suspected_owners(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Se
     # Each part of a name before an underscore may be the name of a stack.
     candidates = ((name[:at], name) for name in unlabelled for at, char in enumerate(name) if char == "_")
     return {_StackVolumes(stack, Pattern(name)) for stack, name in candidates if stack in others}
+
+
+def _reserved_restores(view: View, own_stacks: Sequence[str]) -> Iterator[_StackVolumes]:
+    """Yields each restored volume that belongs to no stack yet, with the stack for which its name is reserved: the
+    longest that begins the name, among ``own_stacks`` and the stacks that have services.
+
+    An admin who restores a copy as ``shop_eu_copy`` does not mean to show it to the users of ``shop``.
+    """
+    for volume in filter(awaits_stack, view.volumes.values()):
+        stacks = {*own_stacks, *(service.spec.labels.get(STACK_LABEL, "") for service in view.services.values())}
+        if fitting := [stack for stack in stacks if stack and volume.spec.name.startswith(f"{stack}_")]:
+            yield _StackVolumes(max(fitting, key=len), Pattern(volume.spec.name))
 
 
 def _stack_label_of(mount: Mount) -> str:

@@ -48,7 +48,7 @@ from pyswarm.manager.control.volumes.unsent import unsent_path
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
-from pyswarm.manager.resources.volume_records.ownership import stacks_in, stacks_label
+from pyswarm.manager.resources.volume_records.ownership import stack_using, stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.presence import ask_about_paths, ask_before_restore
 from pyswarm.manager.resources.volume_records.removed import removed_with
 from pyswarm.manager.resources.volume_records.settings import check_settings
@@ -445,14 +445,13 @@ def _choose_node(view: View, backup: Backup | None) -> Node:
 def _stack_label(view: View, name: str, caller: User | None, backup: Backup | None) -> dict[str, str]:
     """Returns the stack label for a restored volume, or an empty dict.
 
-    The volume belongs to the stack with the longest name for which ``name`` begins with ``STACK_``, as if that
-    stack had deployed it. For a caller who is limited to stacks, only those stacks count.
+    The volume belongs to the stack that uses it. Without such a stack, a backup that returns under its own name
+    keeps its stack. A caller who is limited to stacks has to see the volume, so it goes to the stack among the
+    caller's that may mount a volume of this name.
     """
-    if caller is not None and caller.stacks:
-        known = list(caller.stacks)
-    else:
-        known = [service.spec.labels.get(STACK_LABEL, "") for service in view.services.values()]
-        if backup is not None:
-            known.append(backup.spec.labels.get(STACK_LABEL, ""))
-    stack = max((stack for stack in known if stack and name.startswith(f"{stack}_")), key=len, default="")
+    stack = stack_using(view, Volume(id="", spec=VolumeSpec(name=name)))
+    if not stack and backup is not None and backup.spec.name == name:
+        stack = backup.spec.labels.get(STACK_LABEL, "")
+    if caller is not None and caller.stacks and stack not in caller.stacks:
+        stack = max((own for own in caller.stacks if name.startswith(f"{own}_")), key=len, default="")
     return {STACK_LABEL: stack} if stack else {}

@@ -3,8 +3,9 @@
 
 1. A volume that the swarm has created for a stack usually has the stack's label on its Docker engine.
 2. An engine cannot add labels, so a volume that was there before the stack has the label only in the managers'
-   record of it. The list shows that label if Docker Compose has made the volume for the same project. The record
-   alone proves nothing: an external volume gets the label there if its name begins with the stack's.
+   record of it. The list shows that label if the volume was restored, or if Docker Compose has made it for the
+   same project. Otherwise the record proves nothing: an external volume gets the label there if its name begins
+   with the stack's.
 3. A filter for a stack's label does not select a volume that Docker Compose has taken back from the swarm,
    although its engine may still have the label. This is checked only for volumes in which no service keeps data,
    on nodes that have listed their volumes.
@@ -36,6 +37,8 @@ def with_provenance(view: View, volume: VolumeInfo) -> VolumeInfo:
     labels, stack = volume.labels, spec.labels.get(STACK_LABEL)
     if spec.image_mount is not None:
         labels = {**spec.labels, **labels}
+    elif stack and Dataset(volume.stored).is_from_restore:
+        labels = {**labels, STACK_LABEL: stack}
     elif stack and is_volume_of_compose(volume.name, labels, stack):
         labels = {STACK_LABEL: stack, **labels}
     return replace(volume, labels=labels, provenance=provenance)

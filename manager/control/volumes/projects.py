@@ -62,7 +62,10 @@ class ProjectDataControl(ControlHandlers):
             shared = shared_with_others(tx.view, caller, project)
             own = [volume for volume in volumes if volume not in shared]
             begun = backup.begin(tx, project, own, wanted, measurements)
-            refused = (data.with_newest_backup(tx.view, volume, choice.OF_OTHER_STACKS) for volume in shared)
+            refused = (
+                data.with_newest_backup(tx.view, volume, choice.why_withheld(tx.view, volume, project))
+                for volume in shared
+            )
             return replace(begun, left_out=(*begun.left_out, *refused))
 
         return object_reply(await self._store.update(build, reason="project backup"))

@@ -147,8 +147,8 @@ class Namesakes:
         is empty for a service that is no job, is in no stack, or is in a Compose project.
 
         These are the volumes that the stack's services use, apart from its jobs. Without any, they are the volumes
-        that the stack's other jobs use or its former services have left, unless a volume was restored or the job
-        has another volume already.
+        that the stack's other jobs use or in which other services have kept data, unless a volume was restored
+        or the job has another volume already.
         """
         if not (stack := stack_of_job(job)):
             return []
@@ -169,11 +169,11 @@ class Namesakes:
         return [volume for volume in found if not volume.replication.newer_node_id] or found
 
     def _is_left_by_stack(self, volume: Volume, job: Service) -> bool:
-        """Returns whether the volume has the label of the job's stack, and the data of a service that was removed."""
+        """Returns whether the volume has the label of the job's stack, and another service has kept data in it."""
         data = Dataset(volume)
         if volume.spec.labels.get(STACK_LABEL) != stack_of_job(job) or not data.is_irreplaceable:
             return False
-        return any(claim.slot and self._find_named(claim.service_name) is None for claim in volume.claims)
+        return any(claim.slot and claim.service_name != job.spec.name for claim in volume.claims)
 
     def of_jobs_for(self, service: Service) -> list[Volume]:
         """Returns the volumes that only the jobs in the service's stack use. The list is empty for a job, and once

@@ -12,6 +12,9 @@ A volume's provenance says for which stack the volume was made, and whether a fi
 4. A record has no provenance at first if it was not made for a task, as in a restore, or if it is from an earlier
    release. The present services and the kept deployments then stand in for those tasks.
 
+A restored volume gets the label of the stack that uses it (``stack_using``), at once or when there is such a
+stack. The volume's name decides nothing.
+
 A named volume has the label of one stack, but several stacks may write to a path:
 
 5. A path's record lists its stacks in ``STACKS_LABEL``. That label is copied to the path's backups, to operations
@@ -38,6 +41,7 @@ from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.copies import Provenance
+from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
@@ -197,8 +201,55 @@ def with_stacks(view: View, records: Mapping[str, Volume]) -> list[Volume]:
     return labelled
 
 
+def stack_using(view: View, volume: Volume) -> str:
+    """Returns the stack whose services mount a named volume, now or in a kept deployment. Among several, a stack
+    that declares the volume as its own comes first. Returns ``NO_STACK`` unless that leaves exactly one stack.
+    """
+    name = volume.spec.name
+    tasks = [task for task in _possible_users(view, volume) if mounts_of_volume(task, name)]
+    declaring = [task for task in tasks if _declares_as_own(task, name)]
+    stacks = {task.service_labels.get(STACK_LABEL, NO_STACK) for task in declaring or tasks}
+    return stacks.pop() if len(stacks) == 1 else NO_STACK
+
+
+def _declares_as_own(task: Task, name: str) -> bool:
+    """Returns whether the task's stack declares the volume ``name`` as its own, and not as external."""
+    options = filter(None, (mount.volume_options for mount in mounts_of_volume(task, name)))
+    stack = task.service_labels.get(STACK_LABEL)
+    return stack is not None and any(option.labels.get(STACK_LABEL) == stack for option in options)
+
+
+def _is_restored_volume(volume: Volume) -> bool:
+    return volume.restore is not RestoreState.NONE and not is_path(volume.spec.name)
+
+
+def awaits_stack(volume: Volume) -> bool:
+    """Returns whether the record is that of a restored named volume which belongs to no stack yet."""
+    return _is_restored_volume(volume) and STACK_LABEL not in volume.spec.labels
+
+
+def with_stack(view: View, volume: Volume) -> Volume:
+    """Returns the record of a restored volume without a stack with the label of the stack that uses the volume, if
+    there is one. Returns any other record as it is.
+    """
+    stack = stack_using(view, volume) if awaits_stack(volume) else NO_STACK
+    return _with_stack_label(volume, stack) if stack else volume
+
+
+def _with_stack_label(volume: Volume, stack: str) -> Volume:
+    return replace(volume, spec=replace(volume.spec, labels={**volume.spec.labels, STACK_LABEL: stack}))
+
+
 def as_used_by(view: View, volume: Volume, task: Task, *, is_first_use: bool) -> Volume:
-    """Returns the volume's record with what the task's mounts declare about the volume."""
+    """Returns the volume's record with what the task's mounts declare about the volume.
+
+    A restored volume goes to the task's stack if that declares the volume as its own, unless the services of the
+    volume's present stack keep data in it.
+    """
+    volume = with_stack(view, volume)
+    is_unused = volume.spec.labels.get(STACK_LABEL) not in DataOwners(volume).present_stacks(view)
+    if _is_restored_volume(volume) and is_unused and _declares_as_own(task, volume.spec.name):
+        volume = _with_stack_label(volume, task.service_labels[STACK_LABEL])
     declared = _declared(volume, [task])
     if volume.provenance is not None:
         known = volume.provenance
@@ -222,9 +273,10 @@ def as_found(volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
     return replace(volume, provenance=replace(known, made_for=stack if is_own else ""))
 
 
-def without_provenance(view: View) -> list[Volume]:
-    """Returns the records that have no provenance yet."""
-    return [volume for volume in view.volumes.values() if volume.provenance is None]
+def incomplete_records(view: View) -> list[Volume]:
+    """Returns the records that have no provenance yet, and those of restored volumes that can get a stack now."""
+    volumes = view.volumes.values()
+    return [volume for volume in volumes if volume.provenance is None or with_stack(view, volume) != volume]
 
 
 def with_provenance(view: View, volume: Volume) -> Volume:
@@ -235,8 +287,10 @@ def with_provenance(view: View, volume: Volume) -> Volume:
 def _from_record(volume: Volume) -> Provenance:
     """Returns what a record shows by itself."""
     stack = volume.spec.labels.get(STACK_LABEL, "")
-    # Only a file or the engine can have given the label to a volume that is not named after the stack.
-    is_own = volume.spec.image_mount is not None or not volume.spec.name.startswith(f"{stack}_")
+    # Only a file or the engine can have given the label to a volume that is neither restored nor named after the
+    # stack.
+    is_declared = not _is_restored_volume(volume) and not volume.spec.name.startswith(f"{stack}_")
+    is_own = volume.spec.image_mount is not None or is_declared
     return Provenance(made_for=stack if is_own else "", is_external=EXTERNAL_VOLUME_LABEL in volume.spec.labels)
 
 

@@ -94,7 +94,7 @@ class PresenceWatcher(StoreLoop):
         if now_s >= self._round_at_s:
             self._due |= {node.id for node in self.store.view.nodes.values()}
             self._round_at_s = now_s + INTERVAL_S
-            lacking = ownership.without_provenance(self.store.view)
+            lacking = ownership.incomplete_records(self.store.view)
             await self.retries.update_each(_as_failed, lacking, _store_provenance, reason="volume provenance")
         if now_s >= self._retry_at_s:
             self._due, self._retried = self._due | self._retried, set()
@@ -176,7 +176,7 @@ class PresenceWatcher(StoreLoop):
 
 def _store_provenance(tx: Transaction, volume: Volume) -> bool:
     if (stored := tx.view.volumes.get(volume.id)) is not None:
-        tx.update(ownership.with_provenance(tx.view, stored))
+        tx.update(ownership.with_provenance(tx.view, ownership.with_stack(tx.view, stored)))
     return True
 
 

@@ -25,9 +25,6 @@ from pyswarm.manager.volume_data.operations.targets import candidate_nodes
 from pyswarm.manager.volume_data.projects import data, predecessor_backups
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
 
-#: Why a user who is limited to stacks gets no backup or restore of a volume.
-OF_OTHER_STACKS = "services of other stacks keep data in it too"
-
 
 class RestoreChoice(NamedTuple):
     """What a project's restore would do: the ``plan`` that the user sees, and in ``sources`` each volume with what
@@ -74,7 +71,7 @@ def choose(
         if request.replaced:
             source, note = replacement.replaced_data(view, volume, request.replaced), ""
         if volume.id in withheld_ids:
-            left_out.append(Part(volume=name, reason=OF_OTHER_STACKS))
+            left_out.append(Part(volume=name, reason=why_withheld(view, volume, project)))
         elif source is None:
             left_out.append(Part(volume=name, reason="; ".join(filter(None, (_why_none(request), note)))))
         elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
@@ -90,6 +87,13 @@ def choose(
             else:
                 parts.append(Part(volume=name))
     return RestoreChoice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
+
+
+def why_withheld(view: View, volume: Volume, project: str) -> str:
+    """Returns why a user who is limited to stacks gets no backup or restore of one of the project's volumes."""
+    if data.is_shared(view, volume, project) or is_path(volume.spec.name):
+        return "services of other stacks keep data in it too"
+    return "it lacks the stack's label, so ask an admin"
 
 
 def latest_backups(view: View, volumes: Iterable[Volume]) -> dict[str, Backup]:
