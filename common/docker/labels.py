@@ -11,6 +11,9 @@ IMAGE_LABEL = "com.docker.stack.image"
 #: The label with a path's stacks, as a JSON list. Paths do not get ``STACK_LABEL``, by which clients find the
 #: volumes that ``down -v`` removes.
 STACKS_LABEL = "com.pyswarm.stacks"
+#: On the replaced data of a path: the paths inside it that the restore has left in place, and that this data
+#: therefore lacks, as a JSON list of relative paths.
+SPARED_LABEL = "com.pyswarm.spared"
 #: On a service of a Compose project: the constraint that ``compose up`` has added for its data.
 HOST_LABEL = "pyswarm.compose.host"
 #: On a service that has moved in from Docker Compose: the ID of the node on which clients expect its ports.

@@ -43,6 +43,11 @@ class Swap(Object, frozen=True):
     real_path: str = ""
     #: What the replaced data is marked with. None in an operation that was stored before format 7.
     set_aside: SetAside | None = None
+    #: The paths inside ``location``, relative to it, that stay as they are because they are backed up separately.
+    #: Only a node of release 0.11 or later knows this field and the next.
+    spared: tuple[str, ...] = ()
+    #: Whether entries are exchanged although ``location`` is not a mount point.
+    is_plain_directory: bool = False
 
     @property
     def location(self) -> str:
@@ -53,10 +58,16 @@ class Swap(Object, frozen=True):
 
     @property
     def exchanges_entries(self) -> bool:
-        """Whether the host's path whose data is replaced is a mount point. A mount point cannot be renamed, so the
-        files and directories in it are exchanged instead, and the replaced data is kept in a directory inside it.
+        """Whether the host's path whose data is replaced cannot be renamed, because it is a mount point or
+        contains other recorded paths. The files and directories in it are exchanged instead, and the replaced
+        data is kept in a directory inside it.
         """
         return posixpath.dirname(self.kept) == posixpath.join(self.location, KEPT_DIRECTORY)
+
+    @property
+    def is_mount_point(self) -> bool:
+        """Whether the leader has planned for a path that is a mount point."""
+        return self.exchanges_entries and not self.is_plain_directory
 
     @property
     def is_staged(self) -> bool:

@@ -193,6 +193,30 @@ def test_replaced_data_comes_back_after_a_kill_at_any_step(disk: Disk) -> None:
             break
 
 
+def test_after_a_kill_at_any_step_a_plain_directory_is_whole_around_its_inner_path(tmp_path: Path) -> None:
+    require_root()
+    plain = Disk(tmp_path, tmp_path / "root" / "srv" / "db")
+    plain.path.mkdir(parents=True)
+    swap = replace(plain.swap, spared=("base/inner",), is_plain_directory=True)
+    task_volume = replace(plain.task_volume, mount_point="")
+    outcomes = []
+    for change in itertools.count():
+        plain.reset()
+        (plain.path / "base").unlink()
+        (plain.path / "base" / "inner").mkdir(parents=True)
+        for name in ("table", "inner/rows"):
+            (plain.path / "base" / name).write_text("old")
+        if not plain.is_killed(lambda host: host.do(actions.SWAP_REPLACEMENT, swap), change):
+            break
+        plain.run(lambda host: host.paths.require_for_task(task_volume))
+        (found,) = {(plain.path / name).read_text() for name in ("rows", "base/table")}
+        outcomes.append(found)
+        plain.run(lambda host: host.do(actions.SWAP_REPLACEMENT, swap))
+        texts = [(directory / "base" / "table").read_text() for directory in (plain.path, plain.kept)]
+        assert (texts, (plain.path / "base" / "inner" / "rows").read_text()) == (["new", "old"], "old"), change
+    assert (outcomes, set(outcomes)) == (sorted(outcomes, reverse=True), {"old", "new"})
+
+
 def test_an_outdated_copy_is_set_aside_after_a_kill_at_any_step(disk: Disk) -> None:
     async def set_aside(host: PathHost) -> None:
         await host.do(actions.SET_ASIDE_BY_NAME, ReplicaOrder(name=str(disk.path)))

@@ -109,7 +109,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "mount-point-restored-under-its-tasks",
         "the tasks of a mount point stop before its new data is written",
         "_restores_after_stop",
-        "return swap.is_staged and swap.exchanges_entries",
+        "return swap.is_staged and swap.is_mount_point",
         "return False",
         f"{IN_PLACE}::test_a_path_is_restored_in_place_and_its_data_comes_back",
     ),

@@ -3,6 +3,8 @@
 from safeguard import Mutant, safeguard
 
 _STACKS = "component/manager/access/users/test_restored_volumes.py"
+_PATHS = "component/manager/volume_data/test_host_paths.py"
+_FILES = "component/agent/volumes/test_paths.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -20,5 +22,29 @@ MUTANTS: tuple[Mutant, ...] = (
         "max(fitting, key=len)",
         "min(fitting, key=len)",
         f"{_STACKS}::test_a_limited_user_does_not_take_the_copy_of_another_stack_by_mounting_it",
+    ),
+    safeguard(
+        "inner-path-replaced",
+        "the restore of a directory leaves the recorded paths inside it in place",
+        "Exchange._move_out",
+        " if not self._is_spared(relative / name)]",
+        "]",
+        f"{_FILES}::test_a_directory_is_replaced_around_a_path_that_is_in_use_and_comes_back",
+    ),
+    safeguard(
+        "replaced-data-takes-inner-path-away",
+        "replaced data that lacks an inner path leaves that path in place when it comes back",
+        "_spared_paths",
+        "set(_lacking_paths(planned.source))",
+        "set()",
+        f"{_PATHS}::test_replaced_data_that_lacks_an_inner_path_does_not_take_that_path_away",
+    ),
+    safeguard(
+        "inner-path-left-to-previous-release",
+        "the previous release, which would rename an inner path away, is not asked to restore around it",
+        "why_inner_paths_cannot_stay",
+        "if not previous_release.runs_this_release(host.description):",
+        "if False:",
+        f"{_PATHS}::test_the_previous_release_is_not_asked_to_restore_around_an_inner_path",
     ),
 )

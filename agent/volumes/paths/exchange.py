@@ -1,10 +1,12 @@
-"""Replaces the files and directories in a mount point with other data, as the mount point itself cannot be
-renamed. All calls block.
+"""Replaces the files and directories in a directory that cannot be renamed with other data. All calls block.
+
+That is a mount point, or a directory with *spared* paths, which are backed up separately. This module says "mount
+point" for both. A spared path never moves, so its containers and its own restore go on undisturbed.
 
 The work happens in ``EXCHANGE_DIRECTORY`` (``.pyswarm-exchange``), and the former data ends up in
 ``KEPT_DIRECTORY`` (``.pyswarm-kept``). Both are inside the mount point:
 
-1. The entries with the present data move into ``EXCHANGE_DIRECTORY/old-NAME``.
+1. The entries with the present data, apart from the spared paths, move into ``EXCHANGE_DIRECTORY/old-NAME``.
 2. The directory with the new data becomes ``EXCHANGE_DIRECTORY/new``. This rename commits the exchange.
 3. ``old-NAME`` becomes ``KEPT_DIRECTORY/NAME``, or is removed if it has no data, unless ``keeps_empty``.
 4. The entries of ``new`` move into the mount point, which gets the owner, mode and ACLs of ``new``.
@@ -21,26 +23,69 @@ import os
 import stat
 from collections.abc import Iterable
 from contextlib import suppress
-from pathlib import Path
+from pathlib import Path, PurePath
 
-from pyswarm.agent.volumes.paths.names import EXCHANGE_DIRECTORY, LOST_AND_FOUND, is_data
+from pyswarm.agent.volumes.paths.names import EXCHANGE_DIRECTORY, LOST_AND_FOUND, STAGING_PREFIX, is_data
 from pyswarm.agent.volumes.paths.staging import opened, opened_in
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
+from pyswarm.common.ids import new_id
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.attributes import copy_attributes, remove_acls
 from pyswarm.common.system.durable import rename_durably, sync_folder
-from pyswarm.common.types.replacement import KEPT_DIRECTORY
+from pyswarm.common.types.replacement import KEPT_DIRECTORY, KEPT_INFIX
 
 _NEW, _OLD_PREFIX = "new", "old-"
 
 
 class Exchange:
     """Replaces the entries of one mount point with other data, in steps that can be completed or undone after a
-    crash. No container may use the mount point meanwhile.
+    crash. No container may use the mount point meanwhile, except for the ``spared`` paths, which are relative to
+    the mount point.
     """
 
-    def __init__(self, mount_point: str) -> None:
+    def __init__(self, mount_point: str, spared: Iterable[str] = ()) -> None:
         self._path = Path(mount_point)
+        self._spared = {PurePath(path) for path in spared}
+        #: The directories on the way to the spared paths, which stay too.
+        self._leading = {parent for path in self._spared for parent in path.parents}
+
+    def remove_spared(self, staged: Path) -> None:
+        """Moves the copies of the spared paths out of the restored data ``staged``, into its staging directory."""
+        with opened(self._path, creates=True) as top:
+            self._spare_links(top, PurePath())
+        self._remove_spared(staged, PurePath(), staged.parent)
+
+    def _remove_spared(self, directory: Path, relative: PurePath, staging: Path) -> None:
+        for name in os.listdir(directory):
+            if self._is_spared(relative / name):
+                os.rename(directory / name, staging / new_id())
+            elif relative / name in self._leading:
+                if not _is_directory(directory / name):
+                    raise FailedPrecondition(
+                        f"{self._path / relative / name} is not a directory in the new data, but has a recorded "
+                        "path in it: restore to another path"
+                    )
+                with opened_in(directory, name) as inner:
+                    self._remove_spared(inner, relative / name, staging)
+
+    def _spare_links(self, directory: Path, relative: PurePath) -> None:
+        """Spares the symbolic links through which spared paths lead, as these are not followed."""
+        for name in os.listdir(directory):
+            if relative / name in self._leading and _is_directory(directory / name):
+                with opened_in(directory, name) as inner:
+                    self._spare_links(inner, relative / name)
+            elif relative / name in self._leading:
+                self._spared.add(relative / name)
+
+    def _is_spared(self, relative: PurePath) -> bool:
+        """Returns whether an entry is a spared path, or holds the incoming or the replaced data of such a path."""
+        for path in self._spared:
+            is_beside = relative.parent == path.parent
+            if relative == path or (
+                is_beside and relative.name.startswith((path.name + KEPT_INFIX, STAGING_PREFIX))
+            ):
+                return True
+        return False
 
     def run(self, source: Path | None, kept_name: str) -> None:
         """Replaces the mount point's entries with those of ``source``, a directory on the same file system. If
@@ -49,19 +94,34 @@ class Exchange:
         The former entries are kept inside the mount point, in the directory ``kept_name`` below ``.pyswarm-kept``,
         which may be where ``source`` was. Call ``settle`` first, which finishes or undoes an interrupted call.
         """
-        with opened(self._path) as top:
+        with opened(self._path, creates=bool(self._spared)) as top:
+            self._spare_links(top, PurePath())
             outgoing = self._outgoing(top, source, kept_name)
             (top / EXCHANGE_DIRECTORY).mkdir(mode=0o700)
             with opened_in(top, EXCHANGE_DIRECTORY) as work:
                 (work / f"{_OLD_PREFIX}{kept_name}").mkdir()
                 with opened_in(work, f"{_OLD_PREFIX}{kept_name}") as old:
                     copy_attributes(top, old)
-                    self._move(outgoing, top, old)
+                    self._move_out(outgoing, top, old, PurePath())
                 if source is None:
                     self._keep_old(top, work, keeps_empty=True)
                 else:
                     rename_durably(source, work / _NEW)
         self.settle()
+
+    def _move_out(self, names: Iterable[str], source: Path, target: Path, relative: PurePath) -> None:
+        """Moves the named entries of the directory ``relative`` from ``source`` to ``target``, without the spared
+        paths.
+        """
+        moving = [name for name in names if not self._is_spared(relative / name)]
+        self._move((name for name in moving if relative / name not in self._leading), source, target)
+        for name in (name for name in moving if relative / name in self._leading):
+            (target / name).mkdir()
+            with opened_in(source, name) as inner, opened_in(target, name) as inner_target:
+                copy_attributes(inner, inner_target)
+                self._move_out(os.listdir(inner), inner, inner_target, relative / name)
+            if not os.listdir(target / name):
+                (target / name).rmdir()
 
     def settle(self) -> None:
         """Finishes or undoes an interrupted replacement of the mount point's entries. It is finished if the new
@@ -137,7 +197,7 @@ class Exchange:
 
     def _install_new(self, top: Path, work: Path) -> None:
         with opened_in(work, _NEW) as new:
-            self._move(os.listdir(new), new, top)
+            self._move(os.listdir(new), new, top, with_attributes=True)
             copy_attributes(new, top)
             sync_folder(top)
         (work / _NEW).rmdir()
@@ -148,11 +208,21 @@ class Exchange:
                 self._move(os.listdir(old), old, top)
             (work / name).rmdir()
 
-    def _move(self, names: Iterable[str], source: Path, target: Path) -> None:
+    def _move(self, names: Iterable[str], source: Path, target: Path, *, with_attributes: bool = False) -> None:
         """Moves the named entries from ``source`` to ``target``, and flushes both directories, so that a crash
         after the return does not undo the move. Raises FailedPrecondition instead of overwriting an entry.
+
+        A directory that has stayed in ``target`` for a spared path gets the entries of its counterpart, and with
+        ``with_attributes`` also the owner, mode and ACLs.
         """
         for name in names:
+            if _is_directory(target / name) and _is_directory(source / name):
+                with opened_in(source, name) as inner, opened_in(target, name) as inner_target:
+                    self._move(os.listdir(inner), inner, inner_target, with_attributes=with_attributes)
+                    if with_attributes:
+                        copy_attributes(inner, inner_target)
+                (source / name).rmdir()
+                continue
             if strict_path.lexists(target / name):
                 raise FailedPrecondition(f"something else has written {self._path / name} meanwhile: move it away")
             try:
@@ -161,6 +231,11 @@ class Exchange:
                 raise FailedPrecondition(f"{self._path / name} cannot be moved: {exc.strerror}") from exc
         sync_folder(target)
         sync_folder(source)
+
+
+def _is_directory(entry: Path) -> bool:
+    """Returns whether the entry exists and is a directory, and not a symbolic link to a directory."""
+    return strict_path.lexists(entry) and stat.S_ISDIR(entry.lstat().st_mode)
 
 
 def _old_directories(work: Path) -> list[str]:

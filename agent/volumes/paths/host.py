@@ -198,12 +198,16 @@ class HostPaths:
         if seen.info.real_path != real_path:
             raise FailedPrecondition(f"{path} no longer leads to {real_path}: see 'pyswarm status'")
 
-    async def require_unused(self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False) -> None:
+    async def require_unused(
+        self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False, spared: Sequence[str] = ()
+    ) -> None:
         """Raises VolumeInUse if a running container has mounted the path, or a path below it. ``tasks_may_run``
-        exempts the containers of tasks, and ``readers_may_run`` exempts read-only mounts.
+        exempts the containers of tasks, and ``readers_may_run`` exempts read-only mounts. ``spared`` exempts the
+        mounts of these paths, which are relative to ``path``.
         """
         for user in await self._engine.mount_users():
             may_run = (user.is_task and tasks_may_run) or (readers_may_run and not user.is_writable)
+            may_run |= any(is_within(user.source, str(Path(path, inner))) for inner in spared)
             if user.is_running and is_within(user.source, path) and not may_run:
                 raise VolumeInUse(f"container {user.container_name} uses {user.source}: stop it first")
 
@@ -295,10 +299,15 @@ class HostPaths:
         await output_of(["sync", "--file-system", path])
         await self.discard(path)
 
-    async def exchange_entries(self, path: str, kept: str, operation_id: str, *, is_staged: bool) -> None:
+    async def exchange_entries(
+        self, path: str, kept: str, operation_id: str, *, is_staged: bool, spared: Sequence[str]
+    ) -> None:
         """Replaces the entries of the mount point ``path`` with the data in its hidden staging directory or, if
         ``is_staged`` is false, with the entries of the directory ``kept``. In both cases, ``kept`` gets the former
         entries. The caller has checked that the path may be written and that no running container uses it.
+
+        The ``spared`` paths, which are relative to ``path``, stay as they are. With such paths, ``path`` need not
+        be a mount point.
         """
         if is_staged:
             await self._seal(path, is_file=False)
@@ -306,19 +315,22 @@ class HostPaths:
 
         def work() -> None:
             with self.staged(path) if is_staged else entry_of(kept) as source:
-                Exchange(path).run(source, Path(kept).name)
+                exchange = Exchange(path, spared)
+                if is_staged and spared:
+                    exchange.remove_spared(source)
+                exchange.run(source, Path(kept).name)
 
         async with self._exchanging:
             await _uninterrupted(work)
 
-    async def settle_exchange(self, path: str) -> None:
+    async def settle_exchange(self, path: str, spared: Sequence[str] = ()) -> None:
         """Completes or undoes the replacement of the entries of the mount point ``path``, for example by a
         restore, if one was interrupted. Raises VolumeInUse if there is such a replacement and a running container
-        uses the path.
+        uses the path, apart from the ``spared`` paths in it.
         """
         async with self._exchanging:
             if (await self._seen(path)).is_half_exchanged:
-                await self.require_unused(path, tasks_may_run=False)
+                await self.require_unused(path, tasks_may_run=False, spared=spared)
                 try:
                     await _uninterrupted(Exchange(path).settle)
                 except OSError as exc:

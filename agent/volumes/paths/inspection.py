@@ -195,7 +195,7 @@ class Inspector:
         shares = tuple(Path(mount.point) for mount in inside if mount.is_network)
         files = Files(Path(real), info.is_file, shares, is_host_path=True, hidden=_hidden(found, holder, inside))
         gap = next((_not_mounted(real, entry) for entry in absent if _hides_data(entry, real, found.state)), "")
-        return Seen(info, files, escaped(gap), found.has_exchange_directory and holder.point == real)
+        return Seen(info, files, escaped(gap), found.has_exchange_directory)
 
     def _why_left_out(self, found: PathProbe, holder: MountEntry, tables: HostTables) -> str:
         """Returns why the swarm refuses to back up and restore this path like a volume, as a phrase that follows

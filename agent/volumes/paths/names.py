@@ -9,7 +9,7 @@ from pyswarm.common.types.replacement import KEPT_DIRECTORY
 
 #: Begins the name of the directory in which new data waits until it is complete.
 STAGING_PREFIX = ".pyswarm-incoming-"
-#: Exists in a mount point for as long as its entries are being exchanged.
+#: Exists in a directory for as long as its entries are being exchanged.
 EXCHANGE_DIRECTORY = ".pyswarm-exchange"
 #: A new ext4 file system has this directory.
 LOST_AND_FOUND = "lost+found"

@@ -4,7 +4,8 @@
 - For restored data, a directory or file that has data is first renamed away, and the new data is then moved to its
   place, as not every file system of a user can exchange two directories. Between the two steps the path is
   missing, so no task that expects the data starts.
-- A mount point cannot be renamed, so its entries are exchanged (``exchange.py``).
+- A mount point, or a directory that contains other recorded paths, cannot be renamed. So its entries are exchanged
+  (``exchange.py``).
 - Each step may be repeated, as after a restart of the daemon.
 """
 
@@ -24,7 +25,7 @@ class PathSwaps:
         """Checks that the path's data can be replaced, while its tasks may still run. Also cleans up what an
         earlier restore has left.
         """
-        await self._paths.settle_exchange(swap.location)
+        await self._paths.settle_exchange(swap.location, swap.spared)
         await self._require_swappable(swap, tasks_may_run=True)
         await self._paths.discard(swap.location)
 
@@ -60,21 +61,23 @@ class PathSwaps:
         staging directory. If the old data was renamed away for restored data and the path is still missing, the
         old data is put back.
         """
-        await self._paths.settle_exchange(swap.location)
+        await self._paths.settle_exchange(swap.location, swap.spared)
         await self._paths.discard(swap.location)
         if swap.is_staged and not await self._paths.exists(swap.location) and await self._paths.exists(swap.kept):
             await self._paths.rename(swap.kept, swap.location)
 
     async def _exchange_entries(self, swap: Swap, operation_id: str) -> None:
         paths, location = self._paths, swap.location
-        await paths.settle_exchange(location)
+        await paths.settle_exchange(location, swap.spared)
         if swap.is_staged:
             is_waiting = await paths.has_staged(location)
         else:
             is_waiting = await paths.exists(swap.kept) and await paths.inode(swap.kept) == swap.inode
         if is_waiting:
             await self._require_swappable(swap, tasks_may_run=False)
-            await paths.exchange_entries(location, swap.kept, operation_id, is_staged=swap.is_staged)
+            await paths.exchange_entries(
+                location, swap.kept, operation_id, is_staged=swap.is_staged, spared=swap.spared
+            )
         elif not paths.is_filled_by(location, operation_id):
             raise NotFound(f"the new data for {swap.name} was removed")
         await paths.discard(location)
@@ -107,7 +110,7 @@ class PathSwaps:
         if swap.location != swap.name:
             await paths.require_leading_to(swap.name, swap.location)
         seen = await paths.require_writable(swap.location, replaces=True)
-        if swap.exchanges_entries and not seen.is_mount_point:
+        if swap.is_mount_point and not seen.is_mount_point:
             raise FailedPrecondition(f"{swap.location} is no longer a mount point: mount its disk, and try again")
         if seen.is_mount_point and seen.info.state is PathState.DATA and not swap.exchanges_entries:
             raise FailedPrecondition(
@@ -119,4 +122,4 @@ class PathSwaps:
                 raise FailedPrecondition(f"{swap.kept} is a mount point, and cannot be moved: use a backup of it")
             used.add(swap.kept)
         for path in sorted(used):
-            await paths.require_unused(path, tasks_may_run=tasks_may_run)
+            await paths.require_unused(path, tasks_may_run=tasks_may_run, spared=swap.spared)

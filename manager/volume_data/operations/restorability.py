@@ -5,7 +5,8 @@
 ``Volume`` object for it there. The rules:
 
 1. A node that has not answered is unknown, and never counts as able.
-2. The swarm's policy has to allow bind mounts on the node, and the path must not contain another recorded one.
+2. The swarm's policy has to allow bind mounts on the node. The path must not contain another recorded path,
+   unless it is restored in place and the inner path can stay as it is (``why_inner_paths_cannot_stay``).
 3. A path that is recorded on the node and is to be replaced is restored in place. Its symbolic links have to lead
    where the swarm has recorded, and no link may make it contain another path in which services keep data.
 4. In any other case the path must have no links. It may have data only if that was left behind when the path went
@@ -20,10 +21,11 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition, Refusal
 from pyswarm.common.text import one_line
-from pyswarm.common.types import Node, Volume
+from pyswarm.common.types import Node, NodeRole, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replacement import KEPT_DIRECTORY
@@ -75,12 +77,10 @@ def why_not_restorable(
     hostname = node.display_name
     ref, info = on_host(hostname, path), reports.get(volume_id(node.id, path))
     record = view.volumes.get(volume_id(node.id, path)) if replaces else None
-    if record is not None and (inner := recorded_inside(view, node.id, path)):
-        return RestoreRefusal(
-            f"{ref} contains {path_for_caller(view, inner[0])}, which is kept by itself", "restore to another path"
-        )
+    if record is not None and (refusal := why_inner_paths_cannot_stay(view, record, node)):
+        return refusal
     try:
-        require_paths(view, node, [path])
+        require_paths(view, node, [path], may_contain_records=record is not None)
     except Refusal as exc:
         return RestoreRefusal(exc.obstacle, exc.remedy)
     if info is None or info.is_silent:
@@ -101,6 +101,32 @@ def why_not_restorable(
             f"free some space there, lower that setting, or {other_way}",
         )
     return refusal
+
+
+def why_inner_paths_cannot_stay(view: View, record: Volume, node: Node | None) -> RestoreRefusal | None:
+    """Returns why the node cannot replace the data of a path around the recorded paths inside that path. Returns
+    None if it can, or if there are no such paths. ``node`` is None if it is not chosen yet.
+    """
+    if not is_path(record.spec.name) or not (inner := recorded_inside(view, record.node_id, record.spec.name)):
+        return None
+    contains = f"{on_host(hostname_of(view, record), record.spec.name)} contains {path_for_caller(view, inner[0])}"
+    if record.inner_disks and node is not None and node.id == record.node_id:
+        return RestoreRefusal(f"{contains} and a mount point", "restore to another path")
+    # The previous release would rename the inner paths away, also if one of its managers took over the operation.
+    managers = (other for other in view.nodes.values() if other.spec.role is NodeRole.MANAGER)
+    for host in filter(None, (node, *managers)):
+        if not previous_release.runs_this_release(host.description):
+            return RestoreRefusal(
+                f"{contains}, which is backed up separately, and {host.display_name} is not upgraded yet",
+                "finish the upgrade, or restore to another path",
+            )
+    return None
+
+
+def real_location(volume: Volume, reports: PathReports) -> str:
+    """Returns where the symbolic links of a recorded path lead, by its node's report or else by its record."""
+    report = reports.get(volume.id)
+    return (volume.real_path if report is None else report.real_path) or volume.spec.name
 
 
 def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> RestoreRefusal | None:
@@ -149,14 +175,10 @@ def _why_not_in_place(view: View, record: Volume, info: PathInfo) -> RestoreRefu
 def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -> RestoreRefusal | None:
     """Returns a refusal if a link makes the path contain another path in which services keep data. The node
     cannot tell, as the containers of these services have mounted another name."""
-
-    def location_of(volume: Volume) -> str:
-        report = reports.get(volume.id)
-        return (volume.real_path if report is None else report.real_path) or volume.spec.name
-
-    hostname = hostname_of(view, record)
+    hostname, location = hostname_of(view, record), real_location(record, reports)
     for _, other in sorted(paths_on(view, record.node_id).items()):
-        if other.id != record.id and other.claims and is_within(location_of(other), location_of(record)):
+        is_by_link = not is_within(other.spec.name, record.spec.name)
+        if is_by_link and other.claims and is_within(real_location(other, reports), location):
             ref, inner = on_host(hostname, record.spec.name), path_for_caller(view, other)
             cause = f"{ref} contains {inner} by way of a symbolic link"
             if other.id not in callers_view(view).volumes:
@@ -213,10 +235,10 @@ def room_for(source: object, *, has_other_places: bool = False) -> int:
     return source.snapshot.disk_bytes or (source.snapshot.size_bytes if has_other_places else 0)
 
 
-def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
+def require_paths(view: View, node: Node, names: Iterable[str], *, may_contain_records: bool = False) -> None:
     """Raises Refusal if the swarm must not have the node write to the host paths among ``names``: the swarm's
-    policy allows no bind mount there, or a path contains another one that the swarm tracks. This is the part of
-    ``why_not_restorable`` that needs no answer of the node.
+    policy allows no bind mount there, or a path contains another recorded path without ``may_contain_records``.
+    This is the part of ``why_not_restorable`` that needs no answer of the node.
     """
     hostname, policy = node.display_name, policy_of(view.cluster)
     for path in filter(is_path, names):
@@ -225,7 +247,7 @@ def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
             raise Refusal(
                 f"the swarm's policy allows no bind mount on {hostname}", "allow that, or choose another node"
             )
-        if recorded_inside(view, node.id, path):
+        if not may_contain_records and recorded_inside(view, node.id, path):
             # The inner path may be another stack's, and all users read this text in the plans for a host's loss.
             raise Refusal(
                 f"{on_host(hostname, path)} contains another recorded path, which has other data",

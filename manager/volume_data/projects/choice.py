@@ -13,14 +13,13 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.access.users.volumes import path_for_caller
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.dataset import RecoveryCopy
+from pyswarm.manager.resources.volume_records.dataset import RecoveryCopy, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring import replacement
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan, plan_replacement
-from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside, room_for
+from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_inner_paths_cannot_stay
 from pyswarm.manager.volume_data.operations.targets import candidate_nodes
 from pyswarm.manager.volume_data.projects import data, predecessor_backups
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
@@ -70,13 +69,13 @@ def choose(
         note = predecessor_backups.note_for(view, project, volume, backups, copy.backup if copy else None)
         if request.replaced:
             source, note = replacement.replaced_data(view, volume, request.replaced), ""
+        node = None if is_gone(view, volume.node_id) else view.nodes.find(volume.node_id)
         if volume.id in withheld_ids:
             left_out.append(Part(volume=name, reason=why_withheld(view, volume, project)))
         elif source is None:
             left_out.append(Part(volume=name, reason="; ".join(filter(None, (_why_none(request), note)))))
-        elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
-            reason = f"it contains {path_for_caller(view, inner[0])}, which is kept by itself"
-            left_out.append(Part(volume=name, reason=reason))
+        elif refusal := why_inner_paths_cannot_stay(view, volume, node):
+            left_out.append(Part(volume=name, reason=str(refusal.error())))
         elif data.is_shared(view, volume, project):
             backup_id = source.original_id if isinstance(source, Backup) else ""
             left_out.append(Part(volume=name, backup_id=backup_id, reason="other services keep data in it too"))

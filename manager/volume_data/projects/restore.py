@@ -108,7 +108,7 @@ def _begin(
             way_back = "" if replaced else f": {restore} brings its data back"
             op = replace(op, warnings=(*op.warnings, text + way_back))
             continue
-        part = replacement.begin(tx, planned)
+        part = replacement.begin(tx, planned, plans)
         tx.update(replace(part, spec=replace(part.spec, parent=op.id, labels=spec.labels)))
         part_ids.append(part.id)
     time = replaced or replacement.time_in_name(tx.now)

@@ -40,7 +40,11 @@ from pyswarm.manager.resources.volume_records.unsent_copies import (
     renamed_paths,
 )
 from pyswarm.manager.volume_data.backups.sets import by_writers
-from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside
+from pyswarm.manager.volume_data.operations.restorability import (
+    PathReports,
+    recorded_inside,
+    why_inner_paths_cannot_stay,
+)
 
 
 class UnsentSet(NamedTuple):
@@ -180,9 +184,8 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
         names = ", ".join(display_names(view, lacking))
         return f"the same task writes to {names}, of which {hostname} has no unsent data from that failover"
     for volume in unsent.volumes:
-        name = volume.spec.name
-        if is_path(name) and (inner := recorded_inside(whole_view(view), volume.node_id, name)):
-            return f"{name} contains {path_for_caller(view, inner[0])}, which is kept by itself"
+        if refusal := why_inner_paths_cannot_stay(whole_view(view), volume, view.nodes.get(volume.node_id)):
+            return refusal.cause
     return ""
 
 

@@ -125,8 +125,9 @@ class Job:
         assert self._order.stream is not None
         return Job(self._reach(self._order.stream.peer), self._order, self._reach)
 
-    def _require_stopped(self, name: str) -> None:
+    def _require_stopped(self, name: str, spared: tuple[str, ...] = ()) -> None:
         nested = [each for each in self._volumes if is_within(each, name)]
+        nested = [each for each in nested if not any(is_within(each, f"{name}/{inner}") for inner in spared)]
         if any(container.is_running for each in (name, *nested) for container in self._host.users(each)):
             raise VolumeInUse(f"a container uses volume {name}")
 
@@ -463,7 +464,7 @@ class Job:
         if self._host.real_path(order.name) != order.location:
             raise FailedPrecondition(f"{order.name} does not lead to {order.location}")
         has_data = self._host.path_state(order.name) is PathState.DATA
-        if has_data and order.exchanges_entries != self._host.is_mount_point(order.name):
+        if has_data and order.is_mount_point != self._host.is_mount_point(order.name):
             raise FailedPrecondition(f"{order.name} cannot keep its data as {order.kept}")
 
     def replacement_prepare(self, order: Swap) -> None:
@@ -475,7 +476,7 @@ class Job:
 
     def replacement_check(self, order: Swap) -> int:
         self._require_swappable_path(order)
-        self._require_stopped(order.name)
+        self._require_stopped(order.name, order.spared)
         return self._host.directory(order.incoming).inode
 
     def replacement_swap(self, order: Swap) -> FormerData:

@@ -12,8 +12,9 @@ and starts the tasks. ``replacement_plan.py`` decides beforehand whether that is
    data: the entrypoints of many images give every file there to their own user. So its tasks stop first.
 """
 
+import json
 import posixpath
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -21,6 +22,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import Stage, TaskCause
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.labels import SPARED_LABEL
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, causes_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
@@ -29,7 +31,7 @@ from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
-from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap, kept_stem
+from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
@@ -77,15 +79,17 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     is_standby_last_copy: bool = False
 
 
-def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
-    """Starts the operation that replaces a volume's data as planned."""
-    volume, source, node, location, is_mount_point = planned
+def begin(tx: Transaction, planned: ReplacementPlan, together: Sequence[ReplacementPlan] = ()) -> Operation:
+    """Starts the operation that replaces a volume's data as planned. ``together`` are the plans of all volumes
+    that the same restore replaces.
+    """
+    volume, source, node, location, is_mount_point, spared = planned
     name = volume.spec.name
     if isinstance(source, Volume):
         incoming = kept = source.spec.name
     else:
         incoming = (location if is_path(name) else name[:_MAX_STEM_CHARS]) + STAGING_SUFFIX
-        kept = _kept_name(kept_stem(location, is_mount_point=is_mount_point), time_in_name(tx.now))
+        kept = _kept_name(planned.kept_stem, time_in_name(tx.now))
     stack = records.stack_label(volume.spec.labels)
     swap = Swap(
         name=name,
@@ -96,6 +100,8 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
         kept_labels=stack,
         uid=volume.uid,
         real_path="" if location == name else location,
+        spared=spared,
+        is_plain_directory=bool(spared) and not is_mount_point,
     )
     backup = source if isinstance(source, Backup) else None
     data = _Data(
@@ -115,8 +121,17 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
     # An operation that waits for the lost node cannot succeed, and is interrupted. A failover or a recovery can
     # succeed.
     is_stuck = running is not None and is_gone(tx.view, volume.node_id) and not _is_rescue(running, volume)
-    warnings = restore_warnings(tx.view, [data.repository.volume_id])
+    warnings = (*restore_warnings(tx.view, [data.repository.volume_id]), *_unrestored_inside(planned, together))
     return steps.begin(tx, spec, data, Stage.CHECKING_VOLUME, preempt=is_stuck, warnings=warnings)
+
+
+def _unrestored_inside(planned: ReplacementPlan, together: Sequence[ReplacementPlan]) -> Iterator[str]:
+    """Yields a warning for each spared path that none of the plans ``together`` restores."""
+    restored = {path for other in together for path in (other.volume.spec.name, other.location)}
+    for relative in planned.spared:
+        path = posixpath.join(planned.volume.spec.name, relative)
+        if KEPT_INFIX not in relative and restored.isdisjoint((path, posixpath.join(planned.location, relative))):
+            yield f"{path} is not restored with {planned.volume.spec.name}, as it has had backups of its own"
 
 
 def time_in_name(at: datetime) -> str:
@@ -208,7 +223,7 @@ def _order(data: _Data, action: JobKind[Swap, Any]) -> Order:
 
 
 def _restores_after_stop(swap: Swap) -> bool:
-    return swap.is_staged and swap.exchanges_entries
+    return swap.is_staged and swap.is_mount_point
 
 
 def _after_stop(op: Operation, data: _Data) -> Operation:
@@ -297,7 +312,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         before,
         has_data=True,
         is_missing=False,
-        mount_point=data.swap.location if data.swap.exchanges_entries else "",
+        mount_point=data.swap.location if data.swap.is_mount_point else "",
         inner_disks=(),
         real_path=data.swap.location if before.real_path else "",
         replication=_without_standby(before, data, former),
@@ -376,6 +391,7 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
     or deleted if there was no former data for it to get.
     """
     size_bytes, file_system = before.settings.size_bytes, before.settings.file_system
+    lacking = {SPARED_LABEL: json.dumps(data.swap.spared)} if data.swap.spared else {}
     if other is not None and former is FormerData.MISSING:
         tx.delete(other)
     elif other is not None:
@@ -383,6 +399,7 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
         tx.update(
             replace(
                 other,
+                spec=replace(other.spec, labels=other.spec.labels | lacking),
                 settings=settings,
                 replacement=Replacement(at=tx.now),
                 set_aside=data.swap.set_aside,
@@ -392,7 +409,7 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
     elif former is not FormerData.MISSING:
         kept = Volume(
             id=volume_id(data.node_id, data.swap.kept),
-            spec=VolumeSpec(name=data.swap.kept, labels=data.swap.kept_labels),
+            spec=VolumeSpec(name=data.swap.kept, labels=data.swap.kept_labels | lacking),
             node_id=data.node_id,
             uid=new_id(),
             settings=VolumeSettings(size_bytes=size_bytes, file_system=file_system),

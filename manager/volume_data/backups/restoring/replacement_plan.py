@@ -9,13 +9,17 @@ steps. Pure.
 4. Another volume is a source only if it can be swapped in: it is on the same node, is unused, has no standby, and
    has the same kind of file system. A bind-mounted host path is swapped only with a path in the directory where
    its replaced data would be kept.
+5. The recorded paths inside a host path are *spared*: they stay as they are, as they have backups of their own.
+   When replaced data comes back, the paths that were spared then are spared again, because that data lacks them.
 """
 
+import json
 import posixpath
 from typing import NamedTuple
 
 from pyswarm.common.command_lines import in_quotes, quoted_command
-from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.docker.labels import SPARED_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.backup import Backup
@@ -27,13 +31,17 @@ from pyswarm.manager.resources.volume_records.copies import removal_command, vol
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.restorability import (
     PathReports,
     RestoreRefusal,
+    real_location,
+    recorded_inside,
     room_for,
+    why_inner_paths_cannot_stay,
     why_not_restorable,
 )
 from pyswarm.manager.volume_data.operations.targets import candidate_nodes, require_open
@@ -49,6 +57,13 @@ class ReplacementPlan(NamedTuple):
     #: The volume's name, or for a path where its links lead.
     location: str
     is_mount_point: bool = False
+    #: The spared paths, relative to ``location``.
+    spared: tuple[str, ...] = ()
+
+    @property
+    def kept_stem(self) -> str:
+        """The name that, with a suffix, the replaced data gets."""
+        return kept_stem(self.location, is_mount_point=self.is_mount_point or bool(self.spared))
 
 
 def plan_replacement(
@@ -83,9 +98,28 @@ def plan_replacement(
     planned = ReplacementPlan(volume, source, node, name)
     if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
         planned = ReplacementPlan(volume, source, node, info.real_path, info.mount_point == info.real_path)
+    if is_path(name):
+        planned = planned._replace(spared=_spared_paths(view, planned, reports))
     if isinstance(source, Volume):
         _require_swappable(view, planned, source)
     return planned
+
+
+def _spared_paths(view: View, planned: ReplacementPlan, reports: PathReports) -> tuple[str, ...]:
+    """Returns the paths that stay as they are when a host path's data is replaced, relative to its location."""
+    volume, spared = planned.volume, set(_lacking_paths(planned.source))
+    for inner in recorded_inside(view, volume.node_id, volume.spec.name):
+        spared.add(posixpath.relpath(inner.spec.name, volume.spec.name))
+        if is_within(target := real_location(inner, reports), planned.location):
+            spared.add(posixpath.relpath(target, planned.location))
+    return tuple(sorted(spared - {"."}))
+
+
+def _lacking_paths(source: Backup | StreamEnd | Volume) -> list[str]:
+    """Returns the relative paths that a path's replaced data lacks, because they were spared."""
+    if not isinstance(source, Volume) or not is_path(source.spec.name):
+        return []
+    return list(json.loads(source.spec.labels.get(SPARED_LABEL, "[]")))
 
 
 def _node_for(
@@ -103,7 +137,9 @@ def _node_for(
             return None
         # The same path on another host is other data. A host that has joined again is not another host.
         replaces = named is not None or node.id == volume.node_id or node.description.hostname == hostname
-        return why_not_restorable(view, node, name, reports, size_bytes=size_bytes, replaces=replaces)
+        return why_inner_paths_cannot_stay(view, volume, node) or why_not_restorable(
+            view, node, name, reports, size_bytes=size_bytes, replaces=replaces
+        )
 
     if not is_gone(view, volume.node_id):
         if named is not None and named.id != volume.node_id:
@@ -163,10 +199,16 @@ def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> N
     )
     if other.spec.name == volume.spec.name:
         raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
-    directory = posixpath.dirname(kept_stem(planned.location, is_mount_point=planned.is_mount_point))
+    directory = posixpath.dirname(planned.kept_stem)
     if posixpath.dirname(other.spec.name) != directory:
         partner = f"a path in {directory}" if directory else "another named volume"
         raise FailedPrecondition(f"{volume.spec.name} is swapped only with {partner}: use a backup of {ref}")
+    for inner in recorded_inside(view, volume.node_id, volume.spec.name):
+        relative = posixpath.relpath(inner.spec.name, volume.spec.name)
+        if set_aside_of(inner) is None and relative not in _lacking_paths(other):
+            raise FailedPrecondition(
+                f"{ref} has a copy of {relative}, which is backed up separately by now: use a backup of it"
+            )
     if other.node_id != node.id:
         command = quoted_command("pyswarm volume move", volume_ref(view, other), view.nodes.ref_of(node.id))
         raise FailedPrecondition(f"{ref} is on another node: run {command} first")

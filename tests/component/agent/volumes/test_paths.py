@@ -7,6 +7,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 from support.path_host import PathHost
 
 from pyswarm.agent.engine import MountUser
@@ -18,7 +19,7 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.copies import MovedAway
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume
-from pyswarm.common.types.replacement import STAGING_SUFFIX, Swap
+from pyswarm.common.types.replacement import KEPT_DIRECTORY, STAGING_SUFFIX, Swap
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.proto import jobs as actions
@@ -172,6 +173,74 @@ async def test_replaced_data_is_brought_back(host: PathHost, is_missing: bool) -
     assert [await host.do(actions.SWAP_REPLACEMENT, swap) for _ in range(2)] == [former] * 2
     replaced = {} if is_missing else {"app-replaced": "", "app-replaced/rows": "new"}
     assert tree(host.srv) == {"app": "", "app/rows": "old", **replaced}
+
+
+async def staged_around(host: PathHost, *spared: str) -> Swap:
+    """Stages new data for ``app``, which has a stale copy of the database in ``var/db``."""
+    name = str(host.srv / "app")
+    await host.paths.begin(name, {}, replaces=True)
+    with host.paths.staged(name) as directory:
+        filled(filled(filled(directory, "new") / "var", "new") / "db", "stale")
+    kept = f"{name}/{KEPT_DIRECTORY}/app-replaced-1"
+    return Swap(name=name, incoming=name + STAGING_SUFFIX, kept=kept, spared=spared, is_plain_directory=True)
+
+
+def files_in(directory: Path) -> dict[str, str]:
+    return {name: text for name, text in tree(directory).items() if text}
+
+
+async def test_a_directory_is_replaced_around_a_path_that_is_in_use_and_comes_back(host: PathHost) -> None:
+    app = filled(host.srv / "app")
+    database = filled(filled(app / "var") / "db", "live")
+    inode = database.stat().st_ino
+    host.engine.bound = [MountUser(container_id="c", container_name="db", source=str(database), is_task=True)]
+    swap = await staged_around(host, "var/db")
+    for action in (actions.CHECK_REPLACEMENT, *[actions.SWAP_REPLACEMENT] * 2, actions.DISCARD_REPLACEMENT):
+        await host.do(action, swap)
+
+    def expected(present: str, kept: str) -> dict[str, str]:
+        files = {f"app/{name}": present for name in ("rows", "var/rows")}
+        files |= {f"app/{KEPT_DIRECTORY}/app-replaced-1/{name}": kept for name in ("rows", "var/rows")}
+        return files | {"app/var/db/rows": "live"}
+
+    assert files_in(host.srv) == expected("new", "old")
+    back = replace(swap, incoming=swap.kept)
+    back = replace(back, inode=await host.do(actions.CHECK_REPLACEMENT, back, "back"))
+    for _ in range(2):
+        await host.do(actions.SWAP_REPLACEMENT, back, "back")
+    assert (files_in(host.srv), database.stat().st_ino) == (expected("old", "new"), inode)
+
+
+@pytest.mark.parametrize("is_inner_first", [False, True])
+async def test_a_directory_and_a_path_inside_it_are_replaced_in_any_order(
+    host: PathHost, is_inner_first: bool
+) -> None:
+    name = str(filled(filled(host.srv / "app") / "var" / "db"))
+    await host.paths.begin(name, {}, replaces=True)
+    with host.paths.staged(name) as directory:
+        filled(directory, "own backup")
+    inner = Swap(name=name, incoming=name + STAGING_SUFFIX, kept=f"{name}-replaced-1")
+    swaps = [await staged_around(host, "var/db"), inner]
+    for swap in reversed(swaps) if is_inner_first else swaps:
+        assert await host.do(actions.SWAP_REPLACEMENT, swap) == "intact"
+    assert files_in(host.srv / "app" / "var") == {
+        "rows": "new",
+        "db/rows": "own backup",
+        "db-replaced-1/rows": "old",
+    }
+
+
+async def test_a_host_without_the_directory_gets_no_stale_copy_of_the_path_inside_it(host: PathHost) -> None:
+    assert await host.do(actions.SWAP_REPLACEMENT, await staged_around(host, "var/db")) == "missing"
+    assert files_in(host.srv) == {"app/rows": "new", "app/var/rows": "new"}
+
+
+async def test_a_link_on_the_way_to_an_inner_path_stays_and_is_not_followed(host: PathHost) -> None:
+    elsewhere = filled(host.srv / "elsewhere", "other")
+    (filled(host.srv / "app") / "var").symlink_to(elsewhere)
+    await host.do(actions.SWAP_REPLACEMENT, await staged_around(host, "var/db"))
+    assert ((host.srv / "app" / "var").readlink(), tree(elsewhere)) == (elsewhere, {"rows": "other"})
+    assert (host.srv / "app" / "rows").read_text() == "new"
 
 
 async def test_a_swap_that_is_given_up_halfway_puts_the_data_back(host: PathHost) -> None:

@@ -10,6 +10,8 @@ from support.simulated.host import Data, Directory, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
 
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
 from pyswarm.common.types import NodeDescription
@@ -256,6 +258,74 @@ def test_a_drain_takes_a_large_path_along_with_the_database_inside_it(user: User
     user.run(f"node update --availability drain --move-data {former.name}")
     assert former not in (user.home(), user.home("/srv/app"))
     assert user.started_on[-1] == (1,)
+
+
+def nested(user: User) -> Host:
+    """Deploys a project whose outer path and inner path are backed up separately. The backups have 1, and the
+    paths 2.
+    """
+    user.run("swarm update --volume-backup-every 0")
+    user.up(labels={"pyswarm.path./files": "backup-every=0"}, db=[f"{DATA}:/data"], files=["/srv/app:/files"])
+    assert user.records.keys() == {"/srv/app", DATA}
+    user.write(1).volumes["/srv/app"].data = (1,)
+    user.run("compose backup")
+    user.write(2).volumes["/srv/app"].data = (2,)
+    return user.home()
+
+
+def outer_and_inner(host: Host) -> tuple[Data, Data]:
+    return host.volumes["/srv/app"].data, host.volumes[DATA].data
+
+
+def test_a_project_restores_a_directory_that_contains_another_recorded_path(user: User) -> None:
+    host = nested(user)
+    output = user.run("compose restore --force")
+    assert outer_and_inner(host) == ((1,), (1,))
+    assert "WARNING" not in output.upper()
+    for expected in (2, 1):
+        (command,) = re.findall(r"Bring it back: pyswarm (.*)", output)
+        output = user.run(f"{command} --force")
+        assert outer_and_inner(host) == ((expected,), (expected,))
+
+
+def test_a_directory_is_restored_around_a_database_that_keeps_running(user: User) -> None:
+    host = nested(user)
+    (database,) = (each for each in host.containers.values() if each.task.service_name == "app_db")
+    output = user.run(f"volume restore --replace --force {user.run('backup ls -q /srv/app').strip()} /srv/app")
+    assert (outer_and_inner(host), database.is_running) == (((1,), (2,)), True)
+    assert f"{DATA} is not restored with /srv/app" in output
+
+
+def test_replaced_data_that_lacks_an_inner_path_does_not_take_that_path_away(user: User) -> None:
+    host = nested(user)
+    output = user.run(f"volume restore --replace --force {user.run('backup ls -q /srv/app').strip()} /srv/app")
+    user.up(labels={"pyswarm.path./files": "backup-every=1h"}, db=[f"{DATA}:/data"], files=["/srv/app:/files"])
+    user.world.wait(200)
+    assert DATA not in user.records
+    (command,) = re.findall(r"Bring it back: pyswarm (.*)", output)
+    assert f"{DATA} is not restored with /srv/app" in user.run(f"{command} --force")
+    assert outer_and_inner(host) == ((2,), (2,))
+
+
+def test_nested_paths_of_a_lost_host_are_restored_on_another(user: User) -> None:
+    user.lose(nested(user))
+    user.run("compose restore --force")
+    assert (user.home().volumes[DATA].data, user.home("/srv/app").volumes["/srv/app"].data) == ((1,), (1,))
+
+
+@pytest.mark.parametrize("is_manager", [False, True])
+def test_the_previous_release_is_not_asked_to_restore_around_an_inner_path(user: User, is_manager: bool) -> None:
+    host = nested(user)
+
+    def downgrade(tx: Transaction) -> None:
+        node = tx.view.nodes.find("m1" if is_manager else host.node_id)
+        tx.update(replace(node, description=with_format(node.description, previous_release.FORMAT)))
+
+    user.world.run(user.world.store.update(downgrade))
+    backup_id = user.run("backup ls -q /srv/app").strip()
+    assert "is not upgraded yet" in user.run(f"volume restore --replace --force {backup_id} /srv/app", is_ok=False)
+    assert "/srv/app stays as it is" in user.run("compose restore --force")
+    assert outer_and_inner(host) == ((2,), (1,))
 
 
 def test_a_later_parent_takes_over_once_it_has_a_backup(user: User) -> None:
