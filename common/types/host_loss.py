@@ -137,7 +137,8 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     domains: tuple[str, ...] = ()
     #: The backup stores and hosts that could not be searched for newer backups. Set in replies only.
     unread_stores: tuple[str, ...] = ()
-    #: Sentences that name the files that have differed from a backup. Set in replies only.
+    #: Sentences that name the files that have differed from a backup, and the secrets that are newer than a copy.
+    #: Set in replies only.
     mismatches: tuple[str, ...] = ()
     #: The plan in one sentence. Set in replies only.
     summary: str = ""

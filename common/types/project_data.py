@@ -103,6 +103,8 @@ class ProjectData(Object, frozen=True):
     mount_points: tuple[str, ...] = ()
     #: The backup stores and hosts that the plan of a restore could not search for newer backups.
     unread_stores: tuple[str, ...] = ()
+    #: Sentences that name the secrets which are newer than the data that a restore would put back.
+    mismatches: tuple[str, ...] = ()
     #: The volumes that the backup before a deployment does not cover, because they have no backup schedule.
     unscheduled: tuple[str, ...] = ()
     #: The project that is stopped while unsent data returns. Empty unless all its services are in one project.

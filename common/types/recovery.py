@@ -45,3 +45,5 @@ class RecoveryPlan(Object, frozen=True):
     volumes: tuple[PlannedRestore, ...] = ()
     #: The backup stores and hosts that could not be searched for newer backups.
     unread_stores: tuple[str, ...] = ()
+    #: Sentences that name the secrets which are newer than the backups.
+    mismatches: tuple[str, ...] = ()

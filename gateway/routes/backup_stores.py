@@ -148,7 +148,9 @@ def _plan_response(plan: RecoveryPlan) -> web.Response:
         }
         for volume in plan.volumes
     ]
-    return json_response({"Nodes": nodes, "Volumes": volumes, "UnreadStores": plan.unread_stores})
+    return json_response(
+        {"Nodes": nodes, "Volumes": volumes, "UnreadStores": plan.unread_stores, "Mismatches": plan.mismatches}
+    )
 
 
 ROUTES = (

@@ -15,6 +15,7 @@ from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.restoring import restore
+from pyswarm.manager.volume_data.changed_secrets import secret_warnings
 from pyswarm.manager.volume_data.recovery.placement import plan_recovery
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -52,7 +53,9 @@ class RecoveryControl(ControlHandlers):
             is_consistent=request.consistent,
             path_infos=facts.path_infos,
         )
-        return replace(plan, unread_stores=unread)
+        view = self._store.view
+        copies = ((view.volumes.find(v.volume_id), v.backup_at) for v in plan.volumes if v.backup_at is not None)
+        return replace(plan, unread_stores=unread, mismatches=secret_warnings(view, copies))
 
     @handles(calls.RECOVER_VOLUMES)
     async def recover(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:

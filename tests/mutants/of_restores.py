@@ -5,6 +5,7 @@ from safeguard import Mutant, safeguard
 _STACKS = "component/manager/access/users/test_restored_volumes.py"
 _PATHS = "component/manager/volume_data/test_host_paths.py"
 _FILES = "component/agent/volumes/test_paths.py"
+_SECRETS = "component/manager/volume_data/test_changed_secrets.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -46,5 +47,21 @@ MUTANTS: tuple[Mutant, ...] = (
         "if not previous_release.runs_this_release(host.description):",
         "if False:",
         f"{_PATHS}::test_the_previous_release_is_not_asked_to_restore_around_an_inner_path",
+    ),
+    safeguard(
+        "no-backup-after-rotation",
+        "a backup of a service's data follows the rotation of its secret",
+        "_sooner_after_rotation",
+        "if rotated_at is None or",
+        "if True or",
+        f"{_SECRETS}::test_one_backup_of_the_data_that_goes_with_a_secret_follows_its_rotation",
+    ),
+    safeguard(
+        "secret-of-another-stack-named",
+        "a restore tells a limited user of no secret of another stack",
+        "_with_secret_warnings",
+        "callers_view(view)",
+        "view",
+        f"{_SECRETS}::test_a_limited_user_learns_of_no_secret_of_another_stack",
     ),
 )

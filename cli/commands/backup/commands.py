@@ -98,6 +98,7 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
     is_id = _ID.fullmatch(source) and not (is_visible(source) and strict_path.is_file(source))
     if is_id or (replace and source not in ("", "-") and not is_visible(source)):
         operation = client.post(path, settings, backup=source, **query)
+        warn(operation)
         if replace and is_id:
             _warn_if_foreign(client, source, name)
         finished = follow(client, operation, detach=detach)

@@ -8,6 +8,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.mismatches import mismatch_lines
 from pyswarm.cli.shared.output import emit, fail_with, table, warn
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
@@ -76,3 +77,5 @@ def _show(plan: dict[str, Any]) -> None:
         emit(f"The copies of {', '.join(mixed)} are of different moments, from which a database may not start.")
     if times := [volume["ConsistentAt"] for volume in plan["Volumes"] if volume.get("ConsistentAt")]:
         emit(f"With --consistent, they continue from one moment instead: {ago(min(times), now)}.")
+    for line in mismatch_lines(plan):
+        emit(line)

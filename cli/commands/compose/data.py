@@ -13,7 +13,7 @@ from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.parsing.typed_command import project_noun, typed_group, typed_listing
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.output import emit_lines
+from pyswarm.cli.shared.output import emit, emit_lines
 from pyswarm.cli.tasks.log_stream import MOMENT
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.text import escaped, excerpt
@@ -68,6 +68,8 @@ def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
     click.get_current_context().with_resource(project_lock(client, project, f"{typed_group()} restore"))
     plan = plan_restore(client, project, at=at or "", replaced=replaced)
     show(plan)
+    for line in plan.mismatch_lines:
+        emit(line)
     if not (force or plan.running_id or is_confirmed(client)):
         raise CliError("nothing was restored")
     run(client, plan, stay_stopped=False)

@@ -6,6 +6,7 @@ from typing import Any
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.node.commands import own_id
+from pyswarm.cli.shared.mismatches import mismatch_lines
 from pyswarm.cli.shared.output import table
 from pyswarm.common.services.project_texts import by_project_and_cause
 from pyswarm.common.text import escaped
@@ -45,8 +46,8 @@ def plan_lines(plan: Any) -> list[str]:
         others.append(
             f"{name} resolves to {plan['Hostname']} only: add a DNS record for each host, or use a load balancer."
         )
-    others += [f"Afterwards, {text}." for text in plan.get("Mismatches") or ()]
-    return lines + [escaped(line) for line in others] or [f"No service depends on {escaped(plan['Hostname'])}."]
+    lines += [*map(escaped, others), *mismatch_lines(plan)]
+    return lines or [f"No service depends on {escaped(plan['Hostname'])}."]
 
 
 def _rows(plan: Any) -> list[tuple[str, str]]:

@@ -11,6 +11,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.mismatches import mismatch_lines
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import go_duration
 from pyswarm.cli.tasks.progress.operation import follow
@@ -53,7 +54,7 @@ def consequences(plan: Any) -> list[str]:
         lines += _warnings(plan)
     if plan.get("Obstacle"):
         lines.append(f"{plan['Obstacle']}. It will wait until that changes.")
-    return lines + [f"Afterwards, {text}." for text in plan.get("Mismatches") or ()]
+    return lines + mismatch_lines(plan)
 
 
 def _loss(volume: Any, source: str, target: str) -> str:

@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wa
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import conclude
+from pyswarm.cli.shared.mismatches import mismatch_lines
 from pyswarm.cli.shared.output import emit, note, table, truncated_id
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.operation import follow
@@ -57,6 +58,8 @@ def restore_unsent(client: Client, refs: tuple[str, ...], dry_run: bool, force: 
         click.get_current_context().with_resource(project_lock(client, project, "volume restore-unsent"))
     _show_plan(plan["Parts"])
     show_stop(project, plan.get("MountPoints", []))
+    for line in mismatch_lines(plan):
+        emit(line)
     if not force and not is_confirmed(client):
         raise CliError("nothing was restored")
     copies = [part["Unsent"] for part in plan["Parts"]]

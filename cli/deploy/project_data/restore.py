@@ -12,6 +12,7 @@ from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.parsing.typed_command import project_command, project_noun, typed_stack
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
+from pyswarm.cli.shared.mismatches import mismatch_lines
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
@@ -36,6 +37,8 @@ class RestorePlan(NamedTuple):
     running_id: str
     mount_points: Sequence[str] = ()
     store_warnings: Sequence[str] = ()
+    #: The lines about changed secrets. ``show`` leaves them out, as a rollback puts the secrets back too.
+    mismatch_lines: Sequence[str] = ()
 
 
 def plan_restore(
@@ -65,6 +68,7 @@ def plan_restore(
         running[0] if running else "",
         answer.get("MountPoints", []),
         store_warnings,
+        mismatch_lines(answer),
     )
 
 

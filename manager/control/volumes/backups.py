@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -60,6 +62,7 @@ from pyswarm.manager.volume_data.backups.restoring import read, replacement, res
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.backups.verifying import verify
 from pyswarm.manager.volume_data.backupstores import require_store
+from pyswarm.manager.volume_data.changed_secrets import secret_warnings, time_of_data
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.returned_volumes import node_to_return_to
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
@@ -209,7 +212,8 @@ class VolumeBackups(ControlHandlers):
                 if not request.node:
                     node = view.nodes.find(node_to_return_to(view, Volume(id="", spec=spec, node_id=node.id)))
             source = backup or gateway_end(view, context.entry_node_id)
-            return restore.begin(tx, source, spec, settings, node), node.id
+            op = restore.begin(tx, source, spec, settings, node)
+            return _with_secret_warnings(view, op, Volume(id="", spec=spec, node_id=node.id), source), node.id
 
         operation, node_id = await self._store.update(build, reason="volume restore")
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
@@ -260,7 +264,7 @@ class VolumeBackups(ControlHandlers):
                 require_own_path(caller, planned.node.id, path, view)
             if other is None and volume.settings.size_bytes:
                 require_allowance(caller, view, volume.settings.size_bytes)
-            return replacement.begin(tx, planned), planned.node.id
+            return _with_secret_warnings(view, replacement.begin(tx, planned), volume, source), planned.node.id
 
         operation, node_id = await self._store.update(build, reason="volume replace")
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
@@ -277,6 +281,17 @@ class VolumeBackups(ControlHandlers):
             if ref.isalnum():
                 return None
             raise NotFound(f"there is no file, backup or volume {excerpt(ref)}") from None
+
+
+def _with_secret_warnings(
+    view: View, op: Operation, volume: Volume, source: Backup | StreamEnd | Volume
+) -> Operation:
+    """Returns a restore as the reply shows it: with a warning for each secret that is newer than the data. These
+    warnings are not stored, because other users may see the operation and not the secrets.
+    """
+    if isinstance(source, StreamEnd) or (at := time_of_data(source)) is None:
+        return op
+    return replace(op, warnings=(*op.warnings, *secret_warnings(callers_view(view), [(volume, at)])))
 
 
 def _readable_backup(view: View, ref: str) -> Backup:

@@ -9,7 +9,7 @@ from pyswarm.common.types import User, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData, ProjectRestoreRequest
 from pyswarm.common.volumes.settings import MAX_PAUSE_S
-from pyswarm.manager.access.users import require_caller, sees
+from pyswarm.manager.access.users import callers_view, require_caller, sees
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.access.users.visibility import stacks_in_words
@@ -24,6 +24,7 @@ from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import require_store
+from pyswarm.manager.volume_data.changed_secrets import secret_warnings, time_of_data
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
@@ -96,9 +97,9 @@ class ProjectDataControl(ControlHandlers):
             if planned.is_mount_point and isinstance(planned.source, Backup):
                 mount_points.append(data.shown(view, planned.volume))
         await require_no_foreign_user(self._queries, plans)
-        return object_reply(
-            replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points), unread_stores=unread)
-        )
+        plan = replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points), unread_stores=unread)
+        copies = ((volume, at) for volume, source in chosen.sources if (at := time_of_data(source)))
+        return object_reply(replace(plan, mismatches=secret_warnings(callers_view(view), copies)))
 
     async def _unread_stores(self, project: str, wanted: ProjectRestoreRequest) -> tuple[str, ...]:
         """Waits until the stores are searched if the restore has to choose its backups, and returns the stores

@@ -43,6 +43,7 @@ from pyswarm.manager.resources.volume_records.unsent_copies import (
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.backups.sets import by_writers
+from pyswarm.manager.volume_data.changed_secrets import secret_warnings
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import choice, data, restore, unsent
 from pyswarm.manager.volume_data.projects.unsent import UnsentSet
@@ -70,6 +71,7 @@ class UnsentData(ControlHandlers):
         # The backups do not exist yet, so this plans for archives, whose size is not known either.
         plans = _plan_replacements(view, copies, [StreamEnd()] * len(copies), reports)
         await require_no_foreign_user(self._queries, plans)
+        times = ((copy.volume, at) for copy in copies if (at := unsent.failed_over_at([copy])))
         return object_reply(
             ProjectData(
                 parts=tuple(
@@ -85,6 +87,7 @@ class UnsentData(ControlHandlers):
                     for copy in copies
                 ),
                 mount_points=tuple(data.shown(view, plan.volume) for plan in plans if plan.is_mount_point),
+                mismatches=secret_warnings(callers_view(view), times),
                 project=only_project(view, [copy.volume for copy in copies]),
             )
         )

@@ -126,13 +126,18 @@ def file_version(view: View, project: str, kind: FileKind, version_id: str) -> S
 
 def _task_at(view: View, service: Service, moment: datetime) -> Task | None:
     """Returns the task of the service's first slot that ran at the moment, or None if none is remembered."""
+    return max(tasks_at(view, service, moment), key=lambda task: (-task.slot, task.created_at), default=None)
+
+
+def tasks_at(view: View, service: Service, moment: datetime) -> list[Task]:
+    """Returns the service's tasks that ran at the moment, as far as they are remembered."""
     running = []
     for task in view.tasks.by_service(service.id):
         since, ended_at = task.status.running_since, task.status.ended_at
         has_ended = task.status.state.ended and (ended_at is None or ended_at <= moment)
         if since is not None and since <= moment and not has_ended:
             running.append(task)
-    return max(running, key=lambda task: (-task.slot, task.created_at), default=None)
+    return running
 
 
 def _has_completed(view: View, service: Service, moment: datetime) -> bool:

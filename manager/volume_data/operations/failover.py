@@ -31,6 +31,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.replication import FailoverPlan, FailoverVolume
 from pyswarm.common.types.synchronous import Intent
 from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.copies import newest_copy, volume_ref
@@ -39,6 +40,7 @@ from pyswarm.manager.resources.volume_records.groups import Group, group_of, why
 from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.changed_secrets import secret_warnings
 from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
@@ -75,15 +77,26 @@ def plan(view: View, volume: Volume, now: datetime, later_ids: Container[str] = 
         )
     group, target = _group_and_target(view, volume, later_ids)
     volumes = _volumes_to_promote(view, group, volume, later_ids)
+    copies = ((member, at) for member in volumes if (at := _copied_at(member)))
     return FailoverPlan(
         source=hostname_of(view, volume),
         target=target.description.hostname,
         source_is_up=not is_gone(view, volume.node_id),
         volumes=tuple(_described(member, now) for member in volumes),
         obstacle=TargetCapacity(view, [target]).obstacle(group, target.id),
-        mismatches=restore_warnings(view, {member.uid for member in volumes}),
+        mismatches=(
+            *restore_warnings(view, {member.uid for member in volumes}),
+            *secret_warnings(callers_view(view), copies),
+        ),
         token=token_of(volume, target.id, [member.id for member in volumes if has_current_standby(member)]),
     )
+
+
+def _copied_at(volume: Volume) -> datetime | None:
+    """Returns the time whose data the volume's standby has, or None if it lacks no write or that is unknown."""
+    if volume.is_on_drbd:
+        return None if has_current_standby(volume) else switchover.state_of(volume).outdated_at
+    return None if volume.replication.newer_node_id else volume.replication.copied_at
 
 
 def _described(volume: Volume, now: datetime) -> FailoverVolume:
@@ -151,7 +164,7 @@ def begin(tx: Transaction, object_id: str, token: str, later_ids: Container[str]
         for member in group.beside_first
         if member.id not in ids and member.id not in later_ids and not Dataset(member).is_missing_on_host
     )
-    warnings += found.mismatches
+    warnings += restore_warnings(tx.view, {member.uid for member in volumes})
     tx.update(replace(op, is_committed=True, warnings=warnings))
     return tx.view.operations.find(op.id)
 

@@ -22,6 +22,7 @@ from pyswarm.common.types.host_loss import (
 from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
+from pyswarm.manager.volume_data.changed_secrets import secret_warnings
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
 
 _MAX_NAMED = 5
@@ -88,6 +89,9 @@ def with_texts(view: View, plan: HostLossPlan) -> HostLossPlan:
         for service in plan.services
     )
     mismatches = restore_warnings(view, {volume.uid for volume in view.volumes.by_node(plan.node_id)})
+    planned = (volume for group in plan.groups for volume in group.volumes if volume.volume_id in view.volumes)
+    copies = ((view.volumes.find(v.volume_id), v.copied_at) for v in planned if v.copied_at is not None)
+    mismatches += secret_warnings(view, copies)
     return replace(
         plan, services=services, summary=_host_summary(view, plan), token=token_of(plan), mismatches=mismatches
     )

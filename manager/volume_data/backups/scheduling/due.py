@@ -5,7 +5,7 @@ number of volumes that are backed up at one moment (``sets.py``). A *turn* is th
 a set, that one backup takes.
 
 1. A volume is usually due one interval after its latest scheduled backup, or after it was last found unchanged. A
-   new volume is due soon after its tasks are healthy.
+   new volume is due soon after its tasks are healthy, and so is a volume after the rotation of a secret.
 2. After a failed attempt, a volume is not due for a whole interval. It is due sooner if snapshots make a retry
    cheap, if a node has come or gone, or if the backup gave way to other work.
 3. A survey tells the size of the data before each backup by the swarm's default schedule, each set, and the first
@@ -43,6 +43,7 @@ from pyswarm.manager.volume_data.backups.keeping.schedule import latest_operatio
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.scheduling.protection import of_present_data
 from pyswarm.manager.volume_data.backupstores.choice import free_bytes, has_other_host, stores_of
+from pyswarm.manager.volume_data.changed_secrets import Rotations
 from pyswarm.manager.volume_data.operations.steps import unfinished
 
 #: A new volume's tasks get this long to fill it, once they are healthy.
@@ -445,6 +446,7 @@ def _scheduled(view: View, now: datetime, contain: Contain) -> Iterator[_Schedul
     attempts = latest_operations(view, records.BACKUP)
     # This includes lost and damaged backups, as the backup that replaces them need not wait like a first backup.
     backed_up_uids = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
+    rotations = Rotations(view)
     # A volume does not exist until its first task has its image and is created.
     for volume in view.volumes.values():
         with contain(FailedObject("volume", volume.id)) as has_failed:
@@ -457,6 +459,8 @@ def _scheduled(view: View, now: datetime, contain: Contain) -> Iterator[_Schedul
                     view, volume, [backup for backup in own_backups if backup.is_scheduled], now
                 )
                 due_at = _due_at(view, volume, latest, every, has_had_backup=volume.uid in backed_up_uids)
+                if latest is not None:
+                    due_at = _sooner_after_rotation(due_at, rotations.ended_at(volume, latest.fresh_at), latest)
             elif _needs_another_backup(view, volume, own_backups):
                 latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
             else:
@@ -485,6 +489,15 @@ def _due_at(
     # The age of a redated backup is unknown.
     is_redated = latest.fresh_at == latest.redated_at
     return latest.fresh_at if is_restored or is_redated else latest.fresh_at + every
+
+
+def _sooner_after_rotation(due_at: datetime, rotated_at: datetime | None, latest: Backup) -> datetime:
+    """Returns when a volume's next backup is due, given that its services run with a new secret since
+    ``rotated_at``. The services get some time to write the secret into their data.
+    """
+    if rotated_at is None or latest.fresh_at >= rotated_at + FIRST_BACKUP_AFTER:
+        return due_at
+    return min(due_at, rotated_at + FIRST_BACKUP_AFTER)
 
 
 def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:
