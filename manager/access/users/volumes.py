@@ -20,6 +20,7 @@ from pyswarm.manager.access.users.confined_stacks import confined_stacks, is_nam
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
 from pyswarm.manager.access.users.visibility import callers_view, sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.ownership import awaits_stack
 from pyswarm.manager.resources.volume_records.paths import paths_on
 
@@ -224,7 +225,10 @@ def _suspected_owners(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Se
     the label too. An admin creates external volumes without it.
     """
     others = confined_stacks(view).difference(own_stacks)
-    unlabelled = {volume.name for volume in on_nodes if not volume.labels.get(STACK_LABEL)}
+    # The record of a restored volume has its stack's label, unless no stack's service has used the volume.
+    restored = (record for record in view.volumes.values() if Dataset(record).is_from_restore)
+    known = {(v.node_id, v.spec.name) for v in restored if not (awaits_stack(v) and v.claims)}
+    unlabelled = {v.name for v in on_nodes if not v.labels.get(STACK_LABEL) and (v.node_id, v.name) not in known}
     # Each part of a name before an underscore may be the name of a stack.
     candidates = ((name[:at], name) for name in unlabelled for at, char in enumerate(name) if char == "_")
     return {_StackVolumes(stack, Pattern(name)) for stack, name in candidates if stack in others}

@@ -13,6 +13,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import AlreadyExists, InvalidArgument, PermissionDenied, PyswarmError
@@ -106,7 +108,7 @@ class MountedVolumes:
         ]
         answers = await self._queries.ask_all(LIST_VOLUMES, {node.id: VolumeQuery() for node in nodes})
         listed = [(node, volume) for node in nodes for volume in answers.replies.get(node.id, ())]
-        volumes = [volume for _, volume in listed]
+        volumes = [replace(volume, node_id=node.id) for node, volume in listed]
         for change in to_check:
             # Ownership is checked first, as the error for a difference would show the options of another stack's
             # volume.

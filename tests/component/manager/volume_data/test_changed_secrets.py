@@ -46,9 +46,9 @@ class Shop:
         )
         self.run("compose up -d")
 
-    def rotate(self, password: str) -> None:
+    def rotate(self, password: str, options: str = "") -> None:
         self._file.write_text(password)
-        self.run(f"secret update app_login {self._file}")
+        self.run(f"secret update {options} app_login {self._file}")
 
     def home(self, name: str = "app_data") -> Host:
         return next(host for host in self.world.hosts if host.is_up and name in host.volumes)
@@ -149,7 +149,7 @@ def test_the_plans_of_a_volumes_failover_and_of_the_return_of_its_unsent_data_na
     assert "secret" not in shop.run("volume failover app_data", is_ok=False)
     shop.world.run(shop.world.lose(lost))
     shop.world.wait(15)
-    shop.rotate("second")
+    shop.rotate("second", "--detach")
     assert NAMED in shop.run("volume failover --force app_data")
     shop.world.wait(30)
     shop.rotate("third")
@@ -163,7 +163,7 @@ def test_a_limited_user_learns_of_no_secret_of_another_stack(shop: Shop, tmp_pat
     shop.run(f"secret create token {tmp_path / 'login'}")
     there = f"--constraint node.hostname=={shop.home().name} --mount source=app_data,target=/data"
     shop.run(f"service create -d --no-resolve-image --name tool --secret token {there} tool")
-    assert "secret token" in shop.run(f"node failover --dry-run {shop.home().name}")
+    assert "secret token" in shop.run(f"node failover --dry-run {shop.home().name}", is_ok=False)
     backup_id = shop.run("backup ls -q app_data")
     with shop.world.as_user(User(name="ann", role="operator", stacks=("app",))):
         assert "token" not in shop.run(f"volume restore --replace --force {backup_id} app_data")

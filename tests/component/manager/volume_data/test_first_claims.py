@@ -265,7 +265,7 @@ def test_a_new_job_waits_for_the_volume_of_its_stack(user: User) -> None:
 def test_each_run_of_a_job_waits_for_the_volume_of_its_stack(user: User) -> None:
     user.deploy(db=on("h3"))
     user.deploy(db=on("h3"), dump=JOB | {"replicas": 2})
-    assert {task.node_id for task in user.world.store.view.tasks.values()} == {user.world.host("h3").id}
+    assert {task.node_id for task in user.world.store.view.tasks.values()} == {user.world.host("h3").node_id}
     user.run("node update --availability drain h3")
     assert "may have to wait: h3 is drained" in user.run("service update -d --force shop_dump")
     assert "is on h3, which is drained" in user.wait_of("shop_dump")
@@ -352,7 +352,7 @@ def test_a_job_with_a_volume_of_its_own_on_another_host_is_told_to_move_it(user:
     output = user.run("service update -d --constraint-rm node.hostname==h1 shop_dump")
     assert "its other data is on another host" in output
     (command,) = re.findall(r"'pyswarm (volume move [^']*)'", user.wait_of("shop_dump"))
-    user.run(command)
+    user.run(f"{command} -d")
     assert user.host_of("shop_dump") == user.host_of("shop_db")
 
 

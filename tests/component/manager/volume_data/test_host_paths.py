@@ -260,12 +260,21 @@ def test_a_drain_takes_a_large_path_along_with_the_database_inside_it(user: User
     assert user.started_on[-1] == (1,)
 
 
+def up_nested(user: User, outer_options: str) -> None:
+    labels = {"pyswarm.path./files": outer_options}
+    services = {"db": {"volumes": [f"{DATA}:/data"]}, "files": {"volumes": ["/srv/app:/files"], "labels": labels}}
+    user.world.write_project(
+        {name: {"image": name, "pull_policy": "never", **own} for name, own in services.items()}, {}
+    )
+    user.run("compose up -d")
+
+
 def nested(user: User) -> Host:
     """Deploys a project whose outer path and inner path are backed up separately. The backups have 1, and the
     paths 2.
     """
     user.run("swarm update --volume-backup-every 0")
-    user.up(labels={"pyswarm.path./files": "backup-every=0"}, db=[f"{DATA}:/data"], files=["/srv/app:/files"])
+    up_nested(user, "backup-every=0")
     assert user.records.keys() == {"/srv/app", DATA}
     user.write(1).volumes["/srv/app"].data = (1,)
     user.run("compose backup")
@@ -299,7 +308,7 @@ def test_a_directory_is_restored_around_a_database_that_keeps_running(user: User
 def test_replaced_data_that_lacks_an_inner_path_does_not_take_that_path_away(user: User) -> None:
     host = nested(user)
     output = user.run(f"volume restore --replace --force {user.run('backup ls -q /srv/app').strip()} /srv/app")
-    user.up(labels={"pyswarm.path./files": "backup-every=1h"}, db=[f"{DATA}:/data"], files=["/srv/app:/files"])
+    up_nested(user, "backup-every=1h backup-max-pause=5s")
     user.world.wait(200)
     assert DATA not in user.records
     (command,) = re.findall(r"Bring it back: pyswarm (.*)", output)
@@ -319,7 +328,8 @@ def test_the_previous_release_is_not_asked_to_restore_around_an_inner_path(user:
 
     def downgrade(tx: Transaction) -> None:
         node = tx.view.nodes.find("m1" if is_manager else host.node_id)
-        tx.update(replace(node, description=with_format(node.description, previous_release.FORMAT)))
+        unreported = replace(node.description, engine=replace(node.description.engine, plugins=()))
+        tx.update(replace(node, description=with_format(unreported, previous_release.FORMAT)))
 
     user.world.run(user.world.store.update(downgrade))
     backup_id = user.run("backup ls -q /srv/app").strip()
