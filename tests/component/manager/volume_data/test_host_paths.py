@@ -502,7 +502,7 @@ def test_a_client_without_details_is_not_shown_an_outdated_copy(user: User) -> N
     assert without_outdated(view, former.node_id, paths, states) == (*[PathState.MISSING] * 2, PathState.DATA)
 
 
-def test_a_project_is_restored_without_a_parent_that_has_no_schedule(user: User) -> None:
+def test_a_project_is_restored_with_a_parent_that_is_too_large_for_the_schedule(user: User) -> None:
     user.run("swarm update --volume-backup-every 60s")
     user.up(db=[f"{DATA}:/data"], files=["/srv/app:/files"])
     user.write(1).volumes["/srv/app"].used_bytes = 21 * 10**9
@@ -511,7 +511,8 @@ def test_a_project_is_restored_without_a_parent_that_has_no_schedule(user: User)
     user.run("compose backup")
     user.write(1, 2)
     said = user.run("compose restore --force")
-    assert f"/srv/app stays as it is: it contains {DATA}" in said
+    assert re.search(r":/srv/app +\w{12} ", said)
+    assert "stays as it is" not in said
     user.run(said.partition("Bring it back: pyswarm ")[2].splitlines()[0] + " --force")
     assert user.started_on[-2:] == [(1,), (1, 2)]
 
