@@ -26,8 +26,8 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.volume_records.naming import display_name
 from pyswarm.manager.resources.volume_records.states import set_aside_of
+from pyswarm.manager.tasks.deployments.earlier import deployment_at, file_version, tasks_at
 from pyswarm.manager.tasks.deployments.snapshot import is_credential, name_of
-from pyswarm.manager.volume_data.drills.past import deployment_at, file_version, tasks_at
 
 
 def secret_warnings(view: View, copies: Iterable[tuple[Volume, datetime]]) -> tuple[str, ...]:

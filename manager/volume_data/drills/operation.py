@@ -22,10 +22,10 @@ from pyswarm.common.types.operation import Operation, OperationSpec, OperationSt
 from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.access.registries import with_login
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.tasks.deployments.earlier import file_version
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.drills import rehearsal, results
-from pyswarm.manager.volume_data.drills.past import file_version
 from pyswarm.manager.volume_data.drills.planner import PlannedDrill
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import DRILL, DRILL_KINDS, REHEARSAL, Order, Run, WaitForChange

@@ -14,17 +14,16 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.image import registry_of
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
-from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses
+from pyswarm.common.docker.secrets_configs import FileUse, file_uses
 from pyswarm.common.services.drill_labels import check_command
-from pyswarm.common.types import Config, RegistryAuth, Secret, SecretSpec, Service, ServiceSpec, Task, TaskState
+from pyswarm.common.types import Config, RegistryAuth, Secret, Service, ServiceSpec, Task, TaskState
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.manager.access.registries import ANONYMOUS
 from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
-from pyswarm.manager.tasks.deployments.history import history_of
-from pyswarm.manager.tasks.deployments.snapshot import copy_id, name_of, newest_named
+from pyswarm.manager.tasks.deployments.earlier import deployment_at, file_version, tasks_at
+from pyswarm.manager.tasks.deployments.snapshot import name_of, newest_named
 from pyswarm.manager.volume_data.projects import data
 
 #: The moment of a rehearsal's settings, which is after all that has happened.
@@ -73,12 +72,6 @@ def present_services(view: View, project: str) -> list[Service]:
     return [service for service in data.services_of(view, project) if ONE_OFF_LABEL not in service.spec.labels]
 
 
-def deployment_at(view: View, project: str, moment: datetime) -> Deployment | None:
-    """Returns the project's deployment that was in effect at the moment, or None if its history has none."""
-    earlier = [past for past in history_of(view, project) if past.spec.services and past.created_at <= moment]
-    return earlier[-1] if earlier else None
-
-
 def services_at(view: View, project: str, moment: datetime) -> Iterator[PastService]:
     """Yields the project's services as they ran at the moment, and then those that it has only today."""
     deployment = deployment_at(view, project, moment)
@@ -111,33 +104,9 @@ def as_today(view: View, service: Service) -> PastService:
     return PastService(spec, with_image_volumes(view.volumes.values(), task), service, is_job=is_job)
 
 
-def file_version(view: View, project: str, kind: FileKind, version_id: str) -> Secret | Config | None:
-    """Returns a version of a secret or config with its content, which may be left only in the project's history.
-    Returns None if the content is gone.
-    """
-    if (stored := file_content(view, kind, version_id)) is not None:
-        return replace(stored, deployed_digest=b"")
-    if (copy := view.deployment_files.get(copy_id(project, (kind, version_id)))) is None:
-        return None
-    if isinstance(spec := copy.content, SecretSpec):
-        return Secret(id=version_id, created_at=copy.created_at, spec=spec)
-    return Config(id=version_id, created_at=copy.created_at, spec=spec)
-
-
 def _task_at(view: View, service: Service, moment: datetime) -> Task | None:
     """Returns the task of the service's first slot that ran at the moment, or None if none is remembered."""
     return max(tasks_at(view, service, moment), key=lambda task: (-task.slot, task.created_at), default=None)
-
-
-def tasks_at(view: View, service: Service, moment: datetime) -> list[Task]:
-    """Returns the service's tasks that ran at the moment, as far as they are remembered."""
-    running = []
-    for task in view.tasks.by_service(service.id):
-        since, ended_at = task.status.running_since, task.status.ended_at
-        has_ended = task.status.state.ended and (ended_at is None or ended_at <= moment)
-        if since is not None and since <= moment and not has_ended:
-            running.append(task)
-    return running
 
 
 def _has_completed(view: View, service: Service, moment: datetime) -> bool:

@@ -26,10 +26,11 @@ from pyswarm.common.types.drill_order import DrillService
 from pyswarm.common.types.usage import Usage
 from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.tasks.deployments.earlier import deployment_at
 from pyswarm.manager.volume_data.backups import large
 from pyswarm.manager.volume_data.drills import hosts
 from pyswarm.manager.volume_data.drills.copies import Omission, ProjectBackups, ServiceCopy, check_of, copy_of
-from pyswarm.manager.volume_data.drills.past import PastService, deployment_at, present_services, services_at
+from pyswarm.manager.volume_data.drills.past import PastService, present_services, services_at
 from pyswarm.manager.volume_data.projects import choice, data
 
 
