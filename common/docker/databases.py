@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from pyswarm.common.docker.image_volumes import added_volumes, clean_path, is_cache, mounted_paths, without_volumes
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec, Task
 
 _POSTGRESQL = "PostgreSQL"
@@ -28,6 +28,8 @@ _DATA_DIRECTORIES = {
 _PER_REPLICA = re.compile(r"\{\{[^}]*\.Task\.")
 #: A template's field that differs between services.
 _PER_SERVICE = re.compile(r"\{\{[^}]*\.(Service|Task)\.(ID|Name)")
+#: A placement constraint that only one host meets.
+_ONE_HOST = re.compile(r"\s*node\.(id|hostname)\s*==", re.IGNORECASE)
 #: A command line that starts a database server. The official images pass options to their server.
 _SERVER_COMMAND = re.compile(r"^(-|$)|(^|[\s/;&])(postgres|postmaster|mysqld(_safe)?|mariadbd|mongod)([\s;]|$)")
 
@@ -132,18 +134,20 @@ def _is_passed_over(container: ContainerSpec, mount: Mount, volume_path: str, de
     return not PurePosixPath(target).is_relative_to(volume_path)
 
 
-def shared_database_warnings(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
-    """Yields a warning for each volume or bind mount with the data of a known database server that several
-    replicas of the service may write to, unless they already shared it in the service's previous spec, ``before``.
-    A job gets no warnings.
+def require_one_writer(spec: ServiceSpec, before: Iterable[ServiceSpec]) -> None:
+    """Raises InvalidArgument if several replicas of a service may write to a volume or bind mount with the data of
+    a known database server. They may if at least as many share that data in one of the specs that the service runs
+    ``before`` the change, as an earlier release or Docker Swarm has allowed. A job is not checked.
     """
-    known = {mount.source for mount, _ in _shared_by_replicas(before)} if before is not None else set()
+    as_large = (earlier for earlier in before if earlier.replicas >= spec.replicas)
+    known = {mount.source for earlier in as_large for mount, _ in _shared_by_replicas(earlier)}
     for mount, database in _shared_by_replicas(spec):
         if mount.source not in known:
-            yield (
-                f"the replicas of {spec.name} share {mount.source} at {mount.target}, and two writers corrupt the "
-                f"data of {database}: keep one replica, and to survive the loss of its host, use a volume with a "
-                "standby (its labels pyswarm.size and pyswarm.standby)"
+            raise InvalidArgument(
+                f"the replicas of {spec.name} would share {mount.source} at {mount.target}, and two writers "
+                f"corrupt the data of {database}: give each replica its own volume, or keep one replica, which "
+                "survives the loss of its host on a volume with a standby (its labels pyswarm.size and "
+                "pyswarm.standby)"
             )
 
 
@@ -157,6 +161,8 @@ def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
     if mode.is_job or (not mode.is_global and spec.replicas < 2) or has_own_data:
         return
     is_one_per_host = mode.is_global or template.placement.max_replicas == 1
+    if is_one_per_host and any(map(_ONE_HOST.match, template.placement.constraints)):
+        return
     for mount, database in database_mounts(container):
         if mount.source and not _PER_REPLICA.search(mount.source) and (not is_one_per_host or _is_remote(mount)):
             yield mount, database

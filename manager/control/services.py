@@ -78,6 +78,7 @@ from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
 from pyswarm.manager.resources.volume_records.paths import with_paths
 from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
+from pyswarm.manager.resources.volume_records.shared_databases import require_no_further_writer
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
 from pyswarm.manager.tasks.images import ImageCopies
@@ -383,6 +384,7 @@ class ServiceChanges:
         def checked(tx: Transaction) -> tuple[Service, Service | None, list[str]]:
             service = build(tx)
             stored = self._store.view.services.get(service.id)
+            require_no_further_writer(service, stored)
             require_certificate(tx.view, service, stored)
             require_passwords(tx.view, service, stored)
             require_no_zone_secret(tx.view, service)

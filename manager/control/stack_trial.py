@@ -47,6 +47,7 @@ from pyswarm.manager.resources.volume_records import release_service
 from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.settings import check_mounts
+from pyswarm.manager.resources.volume_records.shared_databases import require_no_further_writer
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
@@ -135,6 +136,7 @@ class TrialDeployment:
             service = with_endpoint(tx.view, service)
             tx.update(service)
         check_object(self._caller, present, service, tx.view)
+        require_no_further_writer(service, present)
         for secret_id, require in (
             (service.endpoint.domain_certificate, require_certificate),
             (service.endpoint.domain_options.auth, require_passwords),

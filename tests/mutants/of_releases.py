@@ -223,4 +223,28 @@ MUTANTS: tuple[Mutant, ...] = (
         "True",
         f"{SHARED}::test_the_failover_of_another_volume_does_not_release_it",
     ),
+    safeguard(
+        "database-is-scaled",
+        "no request gives a database's volume a second replica",
+        "ServiceChanges._store_service",
+        "require_no_further_writer(service, stored)",
+        "pass",
+        "control/test_second_replicas.py::test_no_command_adds_a_second_replica",
+    ),
+    safeguard(
+        "failed-update-scales-a-database",
+        "no automatic rollback gives a database's volume a second replica",
+        "roll_back",
+        "require_no_further_writer(back, service)",
+        "pass",
+        "control/test_second_replicas.py::test_several_replicas_are_updated_and_scaled_down_but_do_not_return",
+    ),
+    safeguard(
+        "stable-database-is-scaled",
+        "the stable version beside canaries gets no second replica on a database's volume",
+        "_running_specs",
+        "versions_of(service).running",
+        "versions_of(service).running[:1]",
+        "control/test_second_replicas.py::test_the_stable_version_gets_no_second_replica_beside_canaries",
+    ),
 )

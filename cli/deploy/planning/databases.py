@@ -19,7 +19,8 @@ import msgspec
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import is_stopped, may_run, slot_of
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.docker.databases import database_mounts, shared_database, shared_database_warnings
+from pyswarm.common.docker.databases import database_mounts, require_one_writer, shared_database
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import ServiceSpec
 
 if TYPE_CHECKING:
@@ -30,16 +31,16 @@ if TYPE_CHECKING:
     from pyswarm.common.types.deployment import RollbackPlan
 
 
-def require_one_writer(specs: Iterable[ServiceSpecJson], deployed: Mapping[str, Service]) -> None:
-    """Raises CliError if one of the specs would newly let several replicas share a database's volume. A
-    ``deployed`` service that does so already can still be updated.
+def require_no_second_replica(specs: Iterable[ServiceSpecJson], deployed: Mapping[str, Service]) -> None:
+    """Raises CliError if one of the specs would give a database's volume a further replica, compared with the
+    ``deployed`` services. A leader of the previous release would only warn.
     """
     for spec in specs:
-        present = deployed.get(spec["Name"])
-        before = _spec_of(present) if present is not None else None
-        refusals = list(shared_database_warnings(msgspec.convert(spec, ServiceSpec), before))
-        if refusals:
-            raise CliError(refusals[0])
+        before = [_spec_of(deployed[spec["Name"]])] if spec["Name"] in deployed else []
+        try:
+            require_one_writer(msgspec.convert(spec, ServiceSpec), before)
+        except InvalidArgument as exc:
+            raise CliError(str(exc)) from exc
 
 
 def starting_specs(

@@ -23,7 +23,7 @@ from pyswarm.cli.deploy.planning.databases import (
     replaced_databases,
     require_known_end,
     require_no_orphan_on_data,
-    require_one_writer,
+    require_no_second_replica,
     starting_specs,
 )
 from pyswarm.cli.deploy.planning.images import ProjectImages, WantedService
@@ -209,7 +209,9 @@ class Planner:
                 "or use --take-over to update it from these files"
             )
         skipped = choices.left_out.union(present if choices.keep_existing else ())
-        require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
+        require_no_second_replica(
+            (spec for spec in translation.stack.services if spec["Name"] not in skipped), present
+        )
         stack, unrouted = with_routes(client, translation.stack)
         moved_in = project.moved_in or MovedIn({}, {}, (), is_finished=True)
         self._images = ProjectImages(

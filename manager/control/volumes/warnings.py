@@ -8,7 +8,6 @@ from pyswarm.common.docker.databases import (
     anonymous_database_paths,
     is_anonymous_on_disk,
     keeps_database,
-    shared_database_warnings,
 )
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
@@ -53,13 +52,11 @@ class VolumeWarnings:
     async def of(self, service: Service, former: Service | None) -> list[str]:
         """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
 
-        A job service gets no warnings. For an update that only scales the service, the only warning is about
-        several tasks that write to one database's data.
+        A job service gets no warnings, and neither does an update that only scales the service.
         """
-        writers = list(shared_database_warnings(service.spec, former.spec if former is not None else None))
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
-            return writers
-        found = [*writers, *service_warnings(callers_view(self._store.view), service, former)]
+            return []
+        found = list(service_warnings(callers_view(self._store.view), service, former))
         declared = await self._image_volumes(service)
         written = _image_mounts(self._store.view, service)
         found += order_warnings(service, written)

@@ -8,8 +8,8 @@
 3. A task waits for a writer that is stopping or whose node is down, if the writer has filled the same replica,
    also in a removed service of the same name, or if the two tasks run a database server on the same data.
 4. ``AUTO_FAILOVER_LABEL`` on the writer's service ends the wait for a node that is down.
-
-Replicas that the user runs side by side on the same data are not kept apart.
+5. No change gives a service a further replica on a database's data, wherever that data is. Replicas that share
+   such data already are not kept apart.
 """
 
 from collections.abc import Iterator
@@ -17,17 +17,32 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import shared_database
+from pyswarm.common.docker.databases import require_one_writer, shared_database
 from pyswarm.common.docker.image_volumes import is_cache
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, innermost, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Mount, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
 from pyswarm.manager.resources.volume_records.lasting_data import lasting_databases, lasting_source
 from pyswarm.manager.resources.volume_records.mounts import path_of
+
+
+def require_no_further_writer(service: Service, before: Service | None) -> None:
+    """Raises InvalidArgument if a change gives one of the service's versions a further replica on a known
+    database's data. ``before`` is None for a new service.
+    """
+    earlier = _running_specs(before) if before is not None else []
+    for spec in _running_specs(service):
+        require_one_writer(spec, earlier)
+
+
+def _running_specs(service: Service) -> list[ServiceSpec]:
+    """Returns the spec of each version that the service runs, with the whole service's number of replicas."""
+    return [replace(version.spec, mode=service.spec.mode) for version in versions_of(service).running]
 
 
 def outlasts_silence(task: Task, service: Service | None) -> bool:

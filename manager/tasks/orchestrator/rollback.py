@@ -26,6 +26,7 @@ from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.fileversions.following import followed, with_versions
 from pyswarm.manager.resources.fileversions.leaving import leave
+from pyswarm.manager.resources.volume_records.shared_databases import require_no_further_writer
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, rolling_back
@@ -75,6 +76,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     back = after_change(tx, service, spec, Trigger.AUTOMATIC_ROLLBACK)
     back = replace(back, update_status=rolling_back(tx.now, facts))
     try:
+        require_no_further_writer(back, service)
         ensure_ingress(tx, spec, new_id())
         back = allocate_endpoint(tx.view, back)
         update_closed_paths(tx, service, back)

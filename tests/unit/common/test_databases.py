@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from pyswarm.common.docker.databases import database_at, shared_database_warnings
+from pyswarm.common.docker.databases import database_at, require_one_writer
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
     ContainerSpec,
     Driver,
@@ -24,11 +25,25 @@ GLOBAL = ServiceMode(everywhere=GlobalService())
 NFS = VolumeOptions(driver_config=Driver(name="local", options={"type": "nfs"}))
 
 
-def spec(mode: ServiceMode = TWO, env: tuple[str, ...] = (), per_node: int = 0, **mount: Any) -> ServiceSpec:
+def spec(
+    mode: ServiceMode = TWO,
+    env: tuple[str, ...] = (),
+    per_node: int = 0,
+    where: str = "node.role==worker",
+    **mount: Any,
+) -> ServiceSpec:
     mounted = Mount(**{"type": "volume", "source": "data", "target": "/var/lib/postgresql/data", **mount})
     container = ContainerSpec(mounts=(mounted,), env=env)
-    template = TaskSpec(container_spec=container, placement=Placement(max_replicas=per_node))
+    template = TaskSpec(container_spec=container, placement=Placement(max_replicas=per_node, constraints=(where,)))
     return ServiceSpec(name="db", mode=mode, task_template=template)
+
+
+def is_refused(service: ServiceSpec, *before: ServiceSpec) -> bool:
+    try:
+        require_one_writer(service, before)
+    except InvalidArgument:
+        return True
+    return False
 
 
 @pytest.mark.parametrize(
@@ -65,15 +80,21 @@ def test_data_directories(path: str, database: str) -> None:
         (spec(env=("PGDATA=/var/lib/postgresql/data/{{.Task.Slot}}",)), False),
         (spec(per_node=1), False),
         (spec(GLOBAL), False),
+        (spec(GLOBAL, where="node.hostname == h1", volume_options=NFS), False),
+        (spec(GLOBAL, where="node.hostname != h1", volume_options=NFS), True),
+        (spec(where="node.hostname == h1"), True),
         (spec(ServiceMode()), False),
         (spec(ServiceMode(replicated_job=ReplicatedJob(max_concurrent=2))), False),
     ],
 )
 def test_replicas_are_second_writers_only_on_one_data_directory(service: ServiceSpec, is_shared: bool) -> None:
-    assert bool(list(shared_database_warnings(service, None))) == is_shared
+    assert is_refused(service) == is_shared
 
 
-def test_only_what_is_newly_shared_counts() -> None:
-    assert not list(shared_database_warnings(spec(), spec()))
-    assert list(shared_database_warnings(spec(), spec(ServiceMode())))
-    assert list(shared_database_warnings(spec(), spec(source="other")))
+def test_only_a_further_replica_is_refused() -> None:
+    three = ServiceMode(replicated=ReplicatedMode(replicas=3))
+    assert not is_refused(spec(), spec())
+    assert not is_refused(spec(), spec(three))
+    assert is_refused(spec(three), spec())
+    assert is_refused(spec(), spec(ServiceMode()))
+    assert is_refused(spec(), spec(source="other"))

@@ -338,18 +338,6 @@ async def test_ps_lists_tasks_and_down_removes_everything(swarm: ComposeSwarm) -
     assert view.networks.by_name("app_default") is None
 
 
-async def test_a_database_gets_no_second_replica_on_its_volume_unless_it_has_one(swarm: ComposeSwarm) -> None:
-    swarm.write({"db": service(volumes=["data:/var/lib/mysql"])}, volumes={"data": {}})
-    assert "with a standby" in await swarm.compose("up", "-d", "--scale=db=2", code=1)
-    assert not swarm.store.view.services.values()
-    await swarm.compose("up", "-d")
-    assert "share app_data at /var/lib/mysql" in await swarm.compose("up", "-d", "--scale=db=2", code=1)
-    assert swarm.service("db").spec.replicas == 1
-    assert "WARNING: the replicas of app_db share" in await swarm.pyswarm("service", "scale", "-d", "app_db=2")
-    assert "standby" not in await swarm.compose("up", "-d", "--scale=db=3")
-    assert swarm.service("db").spec.replicas == 3
-
-
 async def test_up_undoes_an_image_that_service_update_has_set(swarm: ComposeSwarm) -> None:
     swarm.write({"web": service("shop:2")})
     await swarm.compose("up", "-d")
