@@ -28,6 +28,13 @@ def note_lookup(request: web.Request, image: str) -> None:
         _looked_up[request.transport] = with_tag(image)
 
 
+def is_from_file(sent: ServiceRequest) -> bool:
+    """Returns whether a client has built a service's spec from a file, as ``docker stack deploy`` does. Every spec
+    that the API shows has a runtime, and so has every spec that a client has read and edited.
+    """
+    return not sent.task_template.runtime
+
+
 def names_image(
     request: web.Request, sent: ServiceRequest, given: ServiceSpec, present: ServiceSpec | None
 ) -> bool:
@@ -44,9 +51,7 @@ def names_image(
     if looked_up == with_tag(given.image):
         # 'docker service update --image' looks the image up first, on the same connection.
         return True
-    if not sent.task_template.runtime:
-        # Every spec that the API shows has a runtime. So this spec was built from a file, as by 'docker stack
-        # deploy'.
+    if is_from_file(sent):
         return True
     # Without a lookup, 'docker service update --image' sends an unchanged spec. 'docker service scale' may do so
     # too, but it says nothing about credentials.

@@ -18,7 +18,7 @@ from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.gateway.docker_json.bridge_ids import on_engine_networks
 from pyswarm.gateway.docker_json.docker_fields import EXTRAS
 from pyswarm.gateway.docker_json.fields import decode_json
-from pyswarm.gateway.docker_json.image_requests import names_image
+from pyswarm.gateway.docker_json.image_requests import is_from_file, names_image
 from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api, with_fixed_addresses
 from pyswarm.gateway.docker_json.specs import needs_present, read_service, to_service_spec
 from pyswarm.gateway.docker_json.task_cache import TaskCache
@@ -170,6 +170,7 @@ async def update(request: web.Request) -> web.Response:
             registry_auth_from=auth_from,
             resolve_image=resolve_image,
             restart=flag(request, "restart"),
+            is_from_file=is_from_file(sent.value),
         )
         return await control.fetch(calls.UPDATE_SERVICE, asked, warnings.append)
 

@@ -10,11 +10,12 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import Option, option, quoted_command
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
-from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.domain_bypass import image_ports_of, without_new_bypass
 from pyswarm.common.services.meaning import only_takes_over
 from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.services.published_ports import (
@@ -51,6 +52,7 @@ from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.domains import (
     domain_warnings,
     require_certificate,
+    require_no_bypass,
     require_passwords,
     require_proxy_ports,
 )
@@ -155,8 +157,11 @@ class ServiceControl(ControlHandlers):
         await self._find_platforms(spec, present, auth, auth_from)
         existing = await find_existing(self._store.view, self._queries, spec, present)
         warnings = [*warnings, *await self._empty_starts(spec, present)]
+        is_deployment = request.is_from_file and STACK_LABEL in spec.labels
         async with self._observed(present, spec):
-            stored = await self._changes.update(ref, version, spec, auth, auth_from, existing=existing)
+            stored = await self._changes.update(
+                ref, version, spec, auth, auth_from, is_deployment=is_deployment, existing=existing
+            )
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 
     def _observed(self, present: Service | None, wanted: ServiceSpec) -> AbstractAsyncContextManager[None]:
@@ -202,11 +207,12 @@ class ServiceChanges:
         spec: ServiceSpec,
         registry_auth: str = "",
         *,
-        starts: bool = True,
+        is_rollback: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Validates and stores a new service, and returns it with warnings. A service without a name gets a random
-        name. If ``starts`` is false, a job service does not run now. Its replicas may take ``existing`` volumes.
+        name. Its replicas may take ``existing`` volumes. ``is_rollback`` says that the service returns with an
+        earlier deployment: a job service then does not run now, and ports are accepted as they were.
         """
         if not spec.name:
             services = self._store.view.services
@@ -219,8 +225,10 @@ class ServiceChanges:
         def build(tx: Transaction) -> Service:
             own = callers_auth(tx.view, auth or "")
             service = add_service(tx, spec, NewService(service_id, ingress_id, now, own))
-            if not starts:
+            if is_rollback:
                 tx.update(service := not_started(service, None, now))
+            else:
+                require_no_bypass(tx.view, service, None)
             return service
 
         return await self._store_service(build, "service create", existing)
@@ -235,6 +243,7 @@ class ServiceChanges:
         *,
         starts: bool = True,
         skips_canaries: bool = False,
+        is_deployment: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Validates a new spec and gives it to a service. Returns the service with warnings.
@@ -242,7 +251,8 @@ class ServiceChanges:
         The current spec usually becomes the previous spec, the target of a rollback. The previous spec may stay
         instead while the current one is not yet known to work. If ``starts`` is false, a job service does not run
         now and a stopped service stays stopped. With ``skips_canaries`` the spec goes to all replicas without
-        a promotion. New replicas may take ``existing`` volumes.
+        a promotion. ``is_deployment`` says that the spec comes from a stack's file, which must not keep a port
+        that bypasses a domain's protection. New replicas may take ``existing`` volumes.
         """
         present = callers_view(self._store.view).services.find(ref)
         await run_check(specs.check_service, spec, present.spec)
@@ -255,6 +265,7 @@ class ServiceChanges:
             auth_from,
             Trigger.DEPLOYMENT_ROLLBACK if skips_canaries else Trigger.UPDATE,
             starts=starts,
+            is_deployment=is_deployment,
             existing=existing,
         )
 
@@ -277,7 +288,7 @@ class ServiceChanges:
         """Rolls a service back: swaps its current and its previous spec, and by default with them the registry
         credentials. A label that restricts who reaches the service's domains or ports is kept if the previous spec
         would have those domains or ports without that restriction. The addresses of ports and the number of
-        canaries are kept too.
+        canaries are kept too, and a port that would bypass such a restriction stays closed.
         """
         warnings: list[str] = []
 
@@ -300,7 +311,10 @@ class ServiceChanges:
             if kept := kept_by_rollback(service.spec, spec):
                 update = quoted_command("pyswarm service update", *_removing_options(kept), name)
                 warnings.append(f"a rollback never removes {' and '.join(kept)}: {update} does")
-            spec = with_canary_count(replace(spec, labels=spec.labels | kept), service.spec)
+            protected = with_canary_count(replace(spec, labels=spec.labels | kept), service.spec)
+            spec = without_new_bypass(protected, service.spec, image_ports_of(view.tasks.by_service(service.id)))
+            if spec != protected:
+                warnings.append("a rollback publishes no port that would bypass the protection of a domain")
             if spec == service.spec and spec.canary_count != previous.canary_count:
                 count = option("--update-canary", str(previous.canary_count))
                 update = quoted_command("pyswarm service update", count, name)
@@ -327,6 +341,7 @@ class ServiceChanges:
         trigger: Trigger,
         *,
         starts: bool = True,
+        is_deployment: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Gives a service the spec that ``change`` returns, in one transaction. Updates, restarts and rollbacks
@@ -368,6 +383,8 @@ class ServiceChanges:
                 check_mounts(callers_view(tx.view), changed, service)
                 require_databases_in_use(tx.view.volumes.values(), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
+            if trigger is Trigger.UPDATE:
+                require_no_bypass(tx.view, changed, None if is_deployment else service)
             # A leader of the previous release would promote without releasing what only the stable version has.
             versions = changed if tx.can_store(NEW_FORMAT) else replace(changed, canaries=None)
             changed = with_paths(tx, replace(changed, endpoint=with_endpoint(tx.view, versions).endpoint))

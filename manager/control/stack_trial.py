@@ -36,7 +36,7 @@ from pyswarm.manager.control.services import (
     require_free_names,
     with_endpoint,
 )
-from pyswarm.manager.control.validate.domains import require_certificate, require_passwords
+from pyswarm.manager.control.validate.domains import require_certificate, require_no_bypass, require_passwords
 from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
 from pyswarm.manager.control.volumes.paths import check_options, checked_request
 from pyswarm.manager.control.volumes.update import checked_settings, require_room
@@ -137,6 +137,8 @@ class TrialDeployment:
             tx.update(service)
         check_object(self._caller, present, service, tx.view)
         require_no_further_writer(service, present)
+        if trigger is Trigger.UPDATE:
+            require_no_bypass(tx.view, service, None)
         for secret_id, require in (
             (service.endpoint.domain_certificate, require_certificate),
             (service.endpoint.domain_options.auth, require_passwords),

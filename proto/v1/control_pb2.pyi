@@ -73,7 +73,7 @@ class CreateRequest(_message.Message):
     def __init__(self, spec: _Optional[bytes] = ..., registry_auth: _Optional[str] = ...) -> None: ...
 
 class UpdateRequest(_message.Message):
-    __slots__ = ("ref", "version", "spec", "rollback", "registry_auth", "registry_auth_from", "stack", "resolve_image", "restart")
+    __slots__ = ("ref", "version", "spec", "rollback", "registry_auth", "registry_auth_from", "stack", "resolve_image", "restart", "is_from_file")
     REF_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     SPEC_FIELD_NUMBER: _ClassVar[int]
@@ -83,6 +83,7 @@ class UpdateRequest(_message.Message):
     STACK_FIELD_NUMBER: _ClassVar[int]
     RESOLVE_IMAGE_FIELD_NUMBER: _ClassVar[int]
     RESTART_FIELD_NUMBER: _ClassVar[int]
+    IS_FROM_FILE_FIELD_NUMBER: _ClassVar[int]
     ref: str
     version: int
     spec: bytes
@@ -92,7 +93,8 @@ class UpdateRequest(_message.Message):
     stack: str
     resolve_image: bool
     restart: bool
-    def __init__(self, ref: _Optional[str] = ..., version: _Optional[int] = ..., spec: _Optional[bytes] = ..., rollback: _Optional[bool] = ..., registry_auth: _Optional[str] = ..., registry_auth_from: _Optional[str] = ..., stack: _Optional[str] = ..., resolve_image: _Optional[bool] = ..., restart: _Optional[bool] = ...) -> None: ...
+    is_from_file: bool
+    def __init__(self, ref: _Optional[str] = ..., version: _Optional[int] = ..., spec: _Optional[bytes] = ..., rollback: _Optional[bool] = ..., registry_auth: _Optional[str] = ..., registry_auth_from: _Optional[str] = ..., stack: _Optional[str] = ..., resolve_image: _Optional[bool] = ..., restart: _Optional[bool] = ..., is_from_file: _Optional[bool] = ...) -> None: ...
 
 class RemoveRequest(_message.Message):
     __slots__ = ("ref", "force")

@@ -27,7 +27,7 @@ from pyswarm.cli.deploy.planning.databases import (
     starting_specs,
 )
 from pyswarm.cli.deploy.planning.images import ProjectImages, WantedService
-from pyswarm.cli.deploy.planning.protection import left_unprotected
+from pyswarm.cli.deploy.planning.protection import left_unprotected, may_bypass, require_no_bypass_in_new
 from pyswarm.cli.deploy.planning.spec_diff import Difference, differences
 from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
@@ -257,6 +257,7 @@ class Planner:
             self._client, self._live_copies, self._sent_paths, hostnames, self._choices.command
         )
         services = self._service_changes(before, networks, contents, edits)
+        self._require_no_bypass(services, before)
         orphaned = orphans(before.services, self._defined)
         gone = [before.services[name] for name, change in services.items() if change.action == "replace"]
         self._require_free_names(
@@ -524,6 +525,18 @@ class Planner:
             forced: TaskSpec = {**template, "ForceUpdate": template.get("ForceUpdate", 0) + 1}
             request = request._replace(spec={**request.spec, "TaskTemplate": forced})
         return change._replace(request=request, reasons=reasons) if change.differences or reasons else None
+
+    def _require_no_bypass(self, changed: Mapping[str, ServiceChange], before: ProjectSnapshot) -> None:
+        """Raises CliError for a published port that bypasses the protection of a domain, if the leader's check of
+        the ``changed`` services would miss it: its service is unchanged, or Docker Compose still holds the port.
+        """
+        specs = [request.spec for request in self._requests.values() if may_bypass(request.spec)]
+        if self._choices.move_in is not None:
+            require_no_bypass_in_new(specs, before.services)
+        unchanged = [spec for spec in specs if spec["Name"] not in changed]
+        if unchanged and not self._choices.keep_existing:
+            stack = self._stack._replace(services=unchanged, networks=[])
+            self._deployment.check(stack, self._files, [], kept={file.key for file in self._files})
 
     def _require_free_names(self, names: list[str], networks: list[Network]) -> None:
         """Raises CliError if the project needs a name that a network or service outside the project already has.

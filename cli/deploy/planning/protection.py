@@ -4,7 +4,7 @@ deployment, and those that the proxy then closes with the status 403.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -14,10 +14,12 @@ from pyswarm.cli.composefile.convert.domains import domain_labels
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.domains import labels_in
 from pyswarm.common.domains.labels import read_labels
 from pyswarm.common.domains.protection import Site, closed_warnings, dropped_labels, exposed_paths, paths_to_close
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.domain_bypass import bypass_text, bypassing_ports
 from pyswarm.common.services.published_ports import opened_ports
 from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
@@ -62,6 +64,22 @@ def removed_protection(present: Mapping[str, Service], steps: DeploymentSteps) -
         closing = paths_to_close(site, sites)
         yield from closed_warnings(closing)
         yield from exposed_paths(site.without(closing), sites)
+
+
+def may_bypass(spec: ServiceSpecJson) -> bool:
+    """Returns whether a published port of the spec may bypass the protection of its domains. Only the leader knows
+    the port of a domain that names none.
+    """
+    return bool(bypassing_ports(msgspec.convert(spec, ServiceSpec)))
+
+
+def require_no_bypass_in_new(specs: Iterable[ServiceSpecJson], present: Container[str]) -> None:
+    """Raises CliError if a published port of a service that is not ``present`` yet bypasses the protection of its
+    domains. It is for a move-in, whose ports the leader sees only after the former containers have stopped.
+    """
+    for spec in (msgspec.convert(given, ServiceSpec) for given in specs if given["Name"] not in present):
+        if ports := bypassing_ports(spec):
+            raise CliError(f"failed to create service {spec.name}: {bypass_text(spec, ports[0], ())}")
 
 
 def _closed_paths(client: Client) -> list[Domain]:

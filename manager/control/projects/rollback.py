@@ -125,7 +125,7 @@ class ProjectRollback(ControlHandlers):
             spec = to_store(view, change)
             if change.is_created:
                 services = self._stopped_services if name in plan.ended else self._services
-                call, put = calls.CREATE_SERVICE.name, partial(services.create, spec, starts=False)
+                call, put = calls.CREATE_SERVICE.name, partial(services.create, spec, is_rollback=True)
             else:
                 version = view.services.find(name).version.index
                 call = calls.UPDATE_SERVICE.name

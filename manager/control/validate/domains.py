@@ -17,7 +17,7 @@ from pyswarm.common.domains.labels import (
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.security.own_certificate import read_own_certificate
-from pyswarm.common.text import abridged
+from pyswarm.common.services.domain_bypass import bypass_text, bypassing_ports_of, image_ports_of
 from pyswarm.common.types import Endpoint, Node, Service
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.domains import port_conflicts, proxy_ports, sharing_names
@@ -63,6 +63,18 @@ def _require_not_listening(view: View, node: Node) -> None:
                 f"the proxy needs port {port} for domains, but a program on host {host} listens on it: stop that, "
                 f"or keep the proxy off the host with {update}"
             )
+
+
+def require_no_bypass(view: View, service: Service, before: Service | None) -> None:
+    """Raises InvalidArgument if a published port bypasses the password or the list of clients of the service's
+    domains, unless that port did so ``before`` the change. With None, every such port is refused, which is right
+    for a new service and for the deployment of a file.
+    """
+    image_ports = image_ports_of(view.tasks.by_service(service.id))
+    known = bypassing_ports_of(before, image_ports) if before is not None else []
+    for port in bypassing_ports_of(service, image_ports):
+        if port not in known:
+            raise InvalidArgument(bypass_text(service.spec, port, image_ports))
 
 
 def require_passwords(view: View, service: Service, stored: Service | None) -> None:
@@ -133,9 +145,8 @@ def _protection_warnings(view: View, service: Service, before: Service | None) -
     if not endpoint.domains:
         yield f"without the label {DOMAIN_LABEL}, nothing is protected by {labels}"
         return
-    if ports := [
-        f"{port.published_port or port.target_port}" for port in endpoint.ports if port.protocol == "tcp"
-    ]:
-        yield f"clients of the published port {abridged(ports)} bypass {labels}: remove it unless that is intended"
+    image_ports = image_ports_of(view.tasks.by_service(service.id))
+    for port in bypassing_ports_of(service, image_ports)[:1]:
+        yield bypass_text(service.spec, port, image_ports)
     if before is not None and protection_of(before.spec) != protection:
         yield from unreachable_proxies(view, f"applies {labels} only later")

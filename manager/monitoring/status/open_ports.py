@@ -2,15 +2,17 @@
 
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL, PORTS_ALLOW_LABEL
-from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.domains.labels import labels_of, protection_of
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.domain_bypass import BYPASS_REMEDY, bypassing_ports_of, image_ports_of
 from pyswarm.common.services.port_families import mesh_ports, parse_ports
 from pyswarm.common.services.published_ports import OPEN_PORT_REMEDY, open_databases
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import Service
 from pyswarm.common.types.status import OpenPort
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.failures import Explanation
+from pyswarm.manager.monitoring.status.wording import sentence
 
 MAX_OPEN_PORTS = 50
 
@@ -27,6 +29,23 @@ def open_ports(view: View) -> tuple[OpenPort, ...]:
             number = port.published_port or port.target_port
             found.add(OpenPort(service=service.spec.name, port=number, database=database, remedy=OPEN_PORT_REMEDY))
     return tuple(sorted(found, key=lambda open_port: (open_port.service, open_port.port))[:MAX_OPEN_PORTS])
+
+
+def bypassed_protection(view: View, service: Service) -> Explanation | None:
+    """Returns an explanation if a published port bypasses the password or the list of clients of a running
+    service's domains. Returns None otherwise.
+    """
+    tasks = view.tasks.by_service(service.id) if service.endpoint.domain_options.is_protected else []
+    if not any(task.is_serving for task in tasks):
+        return None
+    if not (ports := bypassing_ports_of(service, image_ports_of(tasks))):
+        return None
+    numbers = abridged([str(port.published_port or port.target_port) for port in ports])
+    return Explanation(
+        "publishes a port that bypasses the protection of its domains",
+        f"Clients of port {numbers} are not checked against {' and '.join(protection_of(service.spec))}.",
+        sentence(BYPASS_REMEDY),
+    )
 
 
 def ignored_label(service: Service) -> Explanation | None:

@@ -28,7 +28,7 @@ from pyswarm.manager.consensus.state.taskhistory import update_despite_pause
 from pyswarm.manager.monitoring.status.canaries import undo_command
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure, explain_unready
 from pyswarm.manager.monitoring.status.missing_tasks import explain_missing
-from pyswarm.manager.monitoring.status.open_ports import ignored_label
+from pyswarm.manager.monitoring.status.open_ports import bypassed_protection, ignored_label
 from pyswarm.manager.monitoring.status.own_failures import NodeFailure
 from pyswarm.manager.monitoring.status.shortfall import Shortfall, shortfall_of
 from pyswarm.manager.monitoring.status.slots import (
@@ -148,7 +148,10 @@ def service_problem(
         )
     if ignored := ignored_label(service):
         return _problem(service, ignored, None, severity=Severity.WARNING)
-    return _update_problem(view, service, now)
+    problem = _update_problem(view, service, now)
+    if problem is None and (bypassed := bypassed_protection(view, service)):
+        return _problem(service, bypassed, None, severity=Severity.WARNING)
+    return problem
 
 
 def failure_problem(view: View, service: Service, slots: Container[int | str], now: datetime) -> Problem | None:

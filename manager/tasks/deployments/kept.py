@@ -29,6 +29,7 @@ from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.services.published_ports import (
     ports_of,
     with_present_addresses,
+    with_same_number,
 )
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.manager.tasks.deployments.snapshot import is_credential
@@ -144,10 +145,15 @@ def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
 
 
 def kept_addresses(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
-    """Yields a line for the user for each port that has another address after a rollback (``wanted``) than in the
-    deployment to which it returns (``recorded``), and one if the number of replicas stays for that reason.
+    """Yields a line for the user for each port of the deployment to which a rollback returns (``recorded``)
+    that is closed or has another address afterwards (``wanted``), and one if the number of replicas stays because
+    of an address.
     """
     earlier = set(ports_of(recorded))
+    for port in ports_of(recorded):
+        if not with_same_number(port, ports_of(wanted)):
+            number = port.published_port or port.target_port
+            yield f"{wanted.name} keeps port {number} closed, as it would bypass the protection of its domains"
     for port in ports_of(wanted):
         if port not in earlier:
             number = port.published_port or port.target_port

@@ -26,6 +26,7 @@ from pyswarm.common.docker.secret_versions import split_name, version_id
 from pyswarm.common.docker.secrets_configs import FileKind, file_uses
 from pyswarm.common.domains.labels import PROXY_PORTS, read_spec
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.services.domain_bypass import image_ports_of, without_new_bypass
 from pyswarm.common.services.service_versions import with_canary_count
 from pyswarm.common.types import Service, ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, FileStep, RollbackPlan, ServiceStep
@@ -81,7 +82,11 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
     for spec in target.spec.services:
         owned = _domains_and_ports(spec)
         successors = [present_specs[name] for name in sorted(gained) if gained[name] & owned]
-        wanted.append(_wanted_spec(spec, present_specs.get(spec.name), successors, with_data=with_data))
+        returning = _wanted_spec(spec, present_specs.get(spec.name), successors, with_data=with_data)
+        for now in [present_specs[spec.name]] if spec.name in present else successors:
+            image_ports = image_ports_of(view.tasks.by_service(present[now.name].id))
+            returning = without_new_bypass(returning, now, image_ports)
+        wanted.append(returning)
     created = [spec.name for spec in wanted if spec.name not in present]
     _require_free(view, created, () if with_data else later)
     files, steps, rotated = _steps(view, target, wanted, present, with_data=with_data)

@@ -10,6 +10,7 @@ from pyswarm.common.causes import TaskCause, UpdateFacts
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.domain_bypass import image_ports_of, without_new_bypass
 from pyswarm.common.services.published_ports import (
     is_on_host_address,
     kept_by_automatic_rollback,
@@ -59,7 +60,8 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = with_present_addresses(previous, service.spec, _unusable_ports(tx.view, service, action.facts))
     keeps_addresses = spec != previous
     kept = kept_by_automatic_rollback(service.spec, spec)
-    spec = replace(spec, labels=spec.labels | kept)
+    protected = replace(spec, labels=spec.labels | kept)
+    spec = without_new_bypass(protected, service.spec, image_ports_of(tx.view.tasks.by_service(service.id)))
     gone = first_missing(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))
@@ -68,6 +70,8 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     described_task_id = task_id if stays else ""
     if kept:
         stays.append(f"the new restrictions in {' and '.join(kept)}")
+    if spec != protected:
+        stays.append("the removal of the ports that would bypass the protection of its domains")
     if keeps_addresses:
         stays.append("the new addresses of its ports")
     if spec.mode != previous.mode:

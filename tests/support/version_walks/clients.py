@@ -192,5 +192,6 @@ class Clients:
 
 
 def _labels(release: Release) -> dict[str, str]:
-    labels = {"pyswarm.domain": "shop.example.org", "pyswarm.domain.port": "80"}
+    # No published port leads to the domain's port, because the managers would then refuse a password.
+    labels = {"pyswarm.domain": "shop.example.org", "pyswarm.domain.port": "3000"}
     return labels | ({CANARY_LABEL: str(release.canaries)} if release.canaries else {})

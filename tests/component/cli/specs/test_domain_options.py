@@ -264,7 +264,7 @@ async def test_compose_up_says_which_protection_its_rollback_keeps(swarm: Compos
 async def test_a_restriction_that_a_label_of_the_service_would_hide_is_refused(
     swarm: ComposeSwarm, label: str
 ) -> None:
-    labels = {"pyswarm.domain": "shop.test", label: "10.1.0.0/16"}
+    labels = {"pyswarm.domain": "shop.test:3000", label: "10.1.0.0/16"}
     swarm.write({"web": {"image": "web", "ports": ["8080:80"], "deploy": {"labels": labels}}})
     await swarm.compose("up")
     restrict = ("service", "update", "-d", "--no-resolve-image", f"--container-label-add={label}=10.1.2.3")

@@ -279,7 +279,7 @@ async def test_a_label_that_would_not_protect_is_refused_or_reported(world: Stac
         "h1 cannot be reached: if the proxy still runs there, it applies pyswarm.domain.allow only later"
     )
     assert (await put(world, protected | {"EndpointSpec": published(8080)})).startswith(
-        "clients of the published port 8080 bypass pyswarm.domain.allow"
+        "clients of port 8080 bypass pyswarm.domain.allow"
     )
     assert "nothing is protected" in await put(world, with_options("web", "", allow="192.0.2.1"))
 

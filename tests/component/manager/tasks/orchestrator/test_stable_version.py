@@ -143,7 +143,7 @@ async def test_a_host_port_of_the_stable_replicas_is_restricted_at_once(
 
 
 async def test_a_lifted_restriction_waits_for_the_promotion(user: User) -> None:
-    site = CANARY | {DOMAIN_LABEL: "shop.test"}
+    site = CANARY | {DOMAIN_LABEL: "shop.test:3000"}
     await deploy(user, "v1", PORT, labels=site | {PORTS_ALLOW_LABEL: "10.0.0.0/8"})
     await deploy(user, "v2", PORT, labels=site | {DOMAIN_ALLOW_LABEL: "10.1.0.0/16"})
     endpoint = user.service("web").endpoint
