@@ -4,8 +4,9 @@ import re
 from collections.abc import Sequence
 from http import HTTPStatus
 
-#: The paths that only answer a question, and the lock of a project, which ends with the command.
-_UNCHANGING = re.compile(r"/pyswarm/(stacks/.*|projects/.*/lock|volumes/.*/compare|images/copies)")
+#: The paths that only answer a question, the lock of a project, which ends with the command, and its names, which
+#: even a deployment without changes sends.
+_UNCHANGING = re.compile(r"/pyswarm/(stacks/.*|projects/.*/(lock|names)|volumes/.*/compare|images/copies)")
 #: The paths whose answers say with the field ``WaitsFor`` that a backup or a restore has not begun yet.
 _MAY_WAIT = ("/pyswarm/projects/", "/pyswarm/unsent/")
 _WAITS = re.compile(rb'"WaitsFor": ?"[^"]')

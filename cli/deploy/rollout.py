@@ -10,6 +10,7 @@ from pyswarm.cli.api.remote.ssh_config import direct_hostname, ipv4_addrs
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.translate import Translation
+from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.applying.generated_secrets import deploying_secrets, generate_secrets
 from pyswarm.cli.deploy.applying.stopping import start_services, stop_databases
@@ -24,11 +25,13 @@ from pyswarm.cli.deploy.planning.plan import Choices, Planner, ProjectPlan
 from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
 from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
+from pyswarm.cli.deploy.stack.declared_names import declare_names
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.domains import warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.text import escaped
 
 
@@ -85,6 +88,7 @@ def deploy_project(
     stopped = to_start(plan, translation, choices)
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids, from_files=True)
+    _declare_names(client, project, translation)
     move_in.vacate()
     stop_databases(client, project.name, databases_among(plan.steps.gone), planner.replaced_databases(plan))
     # Stopped services that depend on a service of the plan are started after the plan is applied. A service waits
@@ -96,6 +100,14 @@ def deploy_project(
         planner.apply(plan)
         start_services(client, plan.before, later)
     return plan
+
+
+def _declare_names(client: Client, project: Project, translation: Translation) -> None:
+    """Declares the names of all services in the Compose files, even of those that are not selected or enabled."""
+    lasting = [spec for spec in translation.stack.services if ONE_OFF_LABEL not in spec["Labels"]]
+    one_offs = {spec["Name"] for spec in translation.stack.services} - {spec["Name"] for spec in lasting}
+    keys = [key for key in project.all_services if service_name(project.name, key) not in one_offs]
+    declare_names(client, project.name, keys, lasting)
 
 
 def _build_images(client: Client, project: Project, *, force: bool, quiet: bool) -> list[str]:

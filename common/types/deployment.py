@@ -4,9 +4,10 @@ running at once. A stack has all of these too, and counts as a project here.
 
 import enum
 from datetime import datetime, timedelta
+from typing import Annotated
 
 from pyswarm.common.election_times import LONGEST_ELECTION_S
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.files import ConfigSpec, SecretSpec
 from pyswarm.common.types.network import NetworkSpec
 from pyswarm.common.types.service import ServiceSpec
@@ -120,6 +121,17 @@ class DeploymentFile(Object, frozen=True):
     def content(self) -> SecretSpec | ConfigSpec:
         """The spec of the copied secret or config, whichever is set."""
         return self.secret or self.config or ConfigSpec()
+
+
+class DeclaredNames(Object, frozen=True):
+    """The short DNS names that belong to the stack ``id``, even while none of its services has them."""
+
+    id: str
+    version: Version = Version()
+    created_at: datetime = EPOCH
+    updated_at: datetime = EPOCH
+    #: In lower case and sorted. It is never empty, so that the whole object needs the format.
+    names: Annotated[tuple[str, ...], Since(11)] = ()
 
 
 class ProjectLock(Object, frozen=True):

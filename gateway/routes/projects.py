@@ -23,6 +23,10 @@ class _NewDeployment(Object, frozen=True):
     backups: tuple[str, ...] = ()
 
 
+class _Declaration(Object, frozen=True):
+    names: tuple[str, ...] = ()
+
+
 class _LockRelease(Object, frozen=True):
     shown_notices: tuple[str, ...] = ()
 
@@ -93,6 +97,14 @@ async def finish(request: web.Request) -> web.Response:
     return web.Response(status=204)
 
 
+async def declare(request: web.Request) -> web.Response:
+    """Stores the body's ``Names``, the short DNS names that a project's files declare."""
+    names = convert(decode_json(await request.read()), _Declaration, "names").names
+    control = await request.app[BACKEND].control()
+    await control.call(calls.DECLARE_NAMES, pb.DeclareNamesRequest(name=request.match_info["name"], names=names))
+    return web.Response(status=204)
+
+
 async def remove(request: web.Request) -> web.Response:
     """Deletes a project's history of deployments."""
     control = await request.app[BACKEND].control()
@@ -129,6 +141,7 @@ ROUTES = (
     Route("POST", "/pyswarm/projects/{name}/deployments", begin, "operator"),
     Route("POST", "/pyswarm/projects/{name}/deployments/finish", finish, "operator"),
     Route("DELETE", "/pyswarm/projects/{name}/deployments", remove),
+    Route("POST", "/pyswarm/projects/{name}/names", declare, "operator"),
     Route("GET", "/pyswarm/projects/{name}/rollback", plan, "operator"),
     Route("POST", "/pyswarm/projects/{name}/rollback", roll_back, "operator"),
 )

@@ -82,6 +82,7 @@ from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.volume_records.shared_databases import require_no_further_writer
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
+from pyswarm.manager.tasks.deployments.declared_names import keep_names_of
 from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
@@ -430,6 +431,7 @@ class ServiceChanges:
             service = callers_view(tx.view).services.find(ref)
             release_service(tx, service)
             tx.delete(service)
+            keep_names_of(tx, service)
             update_closed_paths(tx, service, None)
             return list(loss_warnings(tx.view, callers_view(tx.view), service))
 

@@ -5,6 +5,8 @@
   to its ready tasks.
 - The services and containers that have a name are ranked, and only those of the best rank on the client's networks
   are returned. The client's own stack comes first, so that another stack's ``db`` does not take its requests.
+- A short name that the client's stack declares, or that one of its services has on any network, leads only into
+  that stack. ``NAME.NETWORK`` still leads to any holder on that network.
 - A user who may manage only certain stacks must not get the requests of other stacks by choosing an alias or a
   hostname. So the names in these stacks come last.
 - A name that several stacks have is not answered until the state lists the client, and so tells its stack.
@@ -333,21 +335,35 @@ class ClusterNames:
             searched = networks if named_networks is None else networks & named_networks
             for rank, records in self._ranked(name, stack, peers_of, standings).items():
                 candidates.append((rank, records, searched))
-        for _, records, searched in sorted(candidates, key=lambda candidate: candidate[0]):
-            if (answer := self._addresses(records, searched, own_addrs)) is not None:
-                return answer if qtype in (A, ANY) else Answer()
+        for rank, records, searched in sorted(candidates, key=lambda candidate: candidate[0]):
+            if (answer := self._addresses(records, searched, own_addrs)) is None:
+                continue
+            if rank is not _Rank.OWN_STACK and stack in self._declaring_stacks(labels):
+                # The engine is not asked either, as it knows the other stack's containers on this host.
+                return Answer(rcode=NXDOMAIN)
+            return answer if qtype in (A, ANY) else Answer()
         return None
+
+    def _declaring_stacks(self, labels: Sequence[str]) -> set[str]:
+        """Returns the stacks that declare a queried short name, or have a service with that name."""
+        holders = self._services[".".join(labels)] if may_be_ours(labels) else ()
+        return {_stack_name(self._state, service) for service in holders} - {""}
 
     def _is_in_several_stacks(self, labels: Sequence[str], networks: frozenset[str]) -> bool:
         """Returns whether more than one stack has a queried name on these networks. Whatever is outside of any
-        stack counts as one stack.
+        stack counts as one stack. A stack that declares the name counts too, if a client on these networks may be
+        one of its tasks.
         """
         holders: list[ServiceEntry | EndpointEntry] = []
         for name, named_networks in self._interpretations(labels):
             searched = networks if named_networks is None else networks & named_networks
             holders += [s for s in self._services[name] if any(p.network_id in searched for p in s.networks)]
             holders += [endpoint for endpoint in self._endpoints[name] if endpoint.network_id in searched]
-        return len({_stack_name(self._state, holder) for holder in holders}) > 1
+        stacks = {_stack_name(self._state, holder) for holder in holders}
+        if len(stacks) != 1 or not (declaring := self._declaring_stacks(labels) - stacks):
+            return len(stacks) > 1
+        candidates = (s for s in self._state.services.values() if s.networks and s.stack in declaring)
+        return any(all(place.network_id in networks for place in service.networks) for service in candidates)
 
     def _endpoint_at(self, addrs: Collection[str], networks: frozenset[str]) -> EndpointEntry | None:
         """Returns the endpoint that has one of ``addrs`` on one of ``networks``."""
@@ -471,6 +487,8 @@ def _is_valid(name: str) -> bool:
 
 def _service_names(service: ServiceEntry) -> Iterator[str]:
     yield service.name.lower()
+    for name in service.declared_names or ():
+        yield from (name, f"tasks.{name}")
     for place in service.networks:
         for alias in place.aliases:
             yield from (alias.lower(), f"tasks.{alias.lower()}")

@@ -205,6 +205,8 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     ipv6_only_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
     #: The service's stack or Compose project. Written only if it has one.
     stack: str | msgspec.UnsetType = msgspec.UNSET
+    #: The short names that ``stack`` declares, in lower case. Written only in an entry that stands for no service.
+    declared_names: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def uses_mesh(self) -> bool:

@@ -312,6 +312,7 @@ UPDATE_DEPLOYMENT = Call(
     "UpdateDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
 )
 REMOVE_DEPLOYMENT = Call("RemoveDeployment", pb.DeploymentRequest, pb.Empty, IDEMPOTENT, "admin")
+DECLARE_NAMES = Call("DeclareNames", pb.DeclareNamesRequest, pb.Empty, IDEMPOTENT, None)
 PLAN_ROLLBACK = ObjectCall(
     "PlanRollback", pb.RollbackRequest, READ, None, _PROJECT_TIMEOUT_S, returns=RollbackPlan, large_reply=True
 )

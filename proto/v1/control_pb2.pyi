@@ -560,6 +560,14 @@ class DeploymentRequest(_message.Message):
     is_from_files: bool
     def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., note: _Optional[bytes] = ..., backups: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., is_from_files: _Optional[bool] = ...) -> None: ...
 
+class DeclareNamesRequest(_message.Message):
+    __slots__ = ("name", "names")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class RollbackRequest(_message.Message):
     __slots__ = ("name", "token", "number", "with_data", "prune")
     NAME_FIELD_NUMBER: _ClassVar[int]

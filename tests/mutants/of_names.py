@@ -79,4 +79,20 @@ MUTANTS: tuple[Mutant, ...] = (
         "False",
         "component/gateway/test_transport_options.py::test_a_stack_does_not_keep_a_way_out_unnoticed",
     ),
+    safeguard(
+        "declared-name-leads-elsewhere",
+        "a short name that a stack declares leads to no other stack",
+        "ClusterNames.answer",
+        "stack in self._declaring_stacks(labels)",
+        "False",
+        "control/test_declared_names.py::test_a_service_that_is_not_deployed_keeps_its_name",
+    ),
+    safeguard(
+        "removed-service-frees-its-name",
+        "a stack keeps the short name of a service that is removed by hand",
+        "ServiceChanges.remove",
+        "keep_names_of(tx, service)",
+        "pass",
+        "control/test_declared_names.py::test_a_stack_of_dockers_client_keeps_the_name_of_a_removed_service",
+    ),
 )

@@ -141,6 +141,8 @@ class FakeControl(FakeServices, FakeVolumes):
                 reply.kind, reply.name, reply.error = await self.check_stack(services)
             case calls.LOCK_PROJECT | calls.UNLOCK_PROJECT | calls.CREATE_DEPLOYMENT | calls.UPDATE_DEPLOYMENT:
                 pass  # This manager keeps no history.
+            case calls.DECLARE_NAMES:
+                pass  # It resolves no names.
             case calls.COMPARE_STACK:
                 pass  # It finds no new contents or builds.
             case calls.BACKUP_PROJECT:

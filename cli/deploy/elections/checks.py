@@ -37,6 +37,7 @@ _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] 
     (f"POST /pyswarm/projects/{_NAME}/restore", operations.ProjectRestore),
     # A deployment gives the settings whole, and not as a difference.
     (f"POST /pyswarm/networks/{_NAME}/update", _harmless_twice),
+    (f"POST /pyswarm/projects/{_NAME}/names", _harmless_twice),
     # These only ask.
     (f"POST /pyswarm/(stacks/{_NAME}|volumes/{_NAME}/compare)", _harmless_twice),
     # The leader knows a repetition by the lock's token, or does only what is left to do.

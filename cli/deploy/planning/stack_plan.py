@@ -19,6 +19,7 @@ from pyswarm.cli.deploy.planning.databases import require_no_orphan_in_stack
 from pyswarm.cli.deploy.planning.docker_client import docker_specs
 from pyswarm.cli.deploy.planning.plan import ProjectPlan, service_change
 from pyswarm.cli.deploy.planning.spec_diff import differences
+from pyswarm.cli.deploy.stack.declared_names import declare_names
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.files import read_stack
 from pyswarm.cli.deploy.stack.port_addresses import require_no_open_port
@@ -95,6 +96,7 @@ class StackPlanner:
 
     def apply(self) -> list[str]:
         """Carries out the deployment that ``plan`` has checked, and returns the IDs of the services."""
+        declare_names(self._client, self._wanted.name, self._loaded.config["services"], self._wanted.services)
         return self._deployer.apply(self._steps, self._request)
 
     @cached_property

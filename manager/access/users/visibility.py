@@ -287,9 +287,10 @@ class _LimitedView(View):
         self.rehearsals = _LimitedTable(whole.rehearsals, is_visible)
         # The records of tags need no filter, as they are found by the services that the user sees.
         self.tag_records = whole.tag_records
-        # These need no filter. Files are found by the deployments that the user sees, and locks are not read
-        # through this view.
+        # These need no filter. Files are found by the deployments that the user sees, and locks and declared
+        # names are not read through this view.
         self.deployment_files, self.project_locks = whole.deployment_files, whole.project_locks
+        self.declared_names = whole.declared_names
 
     @property
     def index(self) -> int:

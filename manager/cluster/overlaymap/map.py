@@ -25,9 +25,11 @@ from typing import Any, TypeVar
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Cluster, Domain, Network, Node, Service, Task, TaskState, Volume
+from pyswarm.common.types.deployment import DeclaredNames
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.access.users.confined_stacks import confined_stacks
 from pyswarm.manager.cluster.overlaymap.closed_paths import CLOSED_PATHS_ID, closed_paths_entry
+from pyswarm.manager.cluster.overlaymap.declared_names import DECLARED_NAMES_PREFIX, declared_names_entries
 from pyswarm.manager.cluster.overlaymap.entries import (
     endpoints_of,
     is_ready,
@@ -116,7 +118,11 @@ class OverlayMap:
         kinds: tuple[tuple[type, Table[Any], Iterable[str]], ...] = (
             (Node, view.nodes, state.nodes),
             (Network, view.networks, state.networks),
-            (Service, view.services, sorted({*state.services, *self._stale} - {CLOSED_PATHS_ID})),
+            (
+                Service,
+                view.services,
+                sorted({*state.services, *self._stale} - {CLOSED_PATHS_ID, *self._names_ids()}),
+            ),
         )
         for kind, table, known in kinds:
             for object_id in _ids(table, known):
@@ -125,6 +131,7 @@ class OverlayMap:
                 yield changed
         changed = {}
         self._update_closed_paths(changed)
+        self._update_declared_names(changed)
         yield changed
         # All tasks are recomputed here, so the tasks that were returned above need no extra pass.
         for task_id in _ids(view.tasks, (*self._network_ids, *self._restricted)):
@@ -143,11 +150,12 @@ class OverlayMap:
         changed: dict[EntryKey, object] = {}
         tasks: dict[str, None] = {}
         others: dict[tuple[type, str], None] = {}
-        has_volumes = has_cluster = False
+        has_volumes = has_cluster = has_names = False
         service_ids: set[str] = set()
         self._served.clear()
         for event in events:
             has_cluster |= isinstance(event.obj, Cluster)
+            has_names |= isinstance(event.obj, DeclaredNames)
             if isinstance(event.obj, Task):
                 tasks |= {task.id: None for task in (event.obj, *sharers_of(view, event.obj))}
                 service_ids.add(event.obj.service_id)
@@ -177,6 +185,8 @@ class OverlayMap:
                 service_ids.add(task.service_id)
         if has_cluster or any(kind is Service for kind, _ in others):
             self._update_closed_paths(changed)
+        if has_names:
+            self._update_declared_names(changed)
         for node_id in sorted(self._suspect_ids):
             tasks |= {task.id: None for task in view.tasks.by_node(node_id) if task.service_id in service_ids}
         for task_id in tasks:
@@ -273,6 +283,16 @@ class OverlayMap:
                     domain for domain in service.endpoint.domains if domain in closed and domain not in served
                 ]
         _put(services, "services", CLOSED_PATHS_ID, closed_paths_entry(view, kept), changed)
+
+    def _update_declared_names(self, changed: dict[EntryKey, object]) -> None:
+        """Recomputes the entries with the names that stacks declare."""
+        entries = declared_names_entries(self._store.view)
+        for entry_id in sorted({*entries, *self._names_ids()}):
+            _put(self.state.services, "services", entry_id, entries.get(entry_id), changed)
+
+    def _names_ids(self) -> list[str]:
+        """Returns the IDs of the map's entries with declared names."""
+        return [entry_id for entry_id in self.state.services if entry_id.startswith(DECLARED_NAMES_PREFIX)]
 
     def _put_node(self, node_id: str, changed: dict[EntryKey, object]) -> None:
         node, entry = self._store.view.nodes.get(node_id), None

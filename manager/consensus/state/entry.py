@@ -23,7 +23,7 @@ from pyswarm.common.errors import NewerRelease
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline
-from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
+from pyswarm.common.types.deployment import DeclaredNames, Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.image_checks import TagRecord
@@ -35,8 +35,10 @@ SCHEMA = NEWEST_FORMAT
 
 #: Every kind of stored object.
 Stored = (
-    Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate
-) | (Baseline | Deployment | DeploymentFile | ProjectLock | ProjectDrills | Zone | TagRecord | Rehearsal)
+    (Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate)
+    | (Baseline | Deployment | DeploymentFile | ProjectLock | ProjectDrills | Zone | TagRecord | Rehearsal)
+    | DeclaredNames
+)
 
 KINDS: dict[str, type[Stored]] = {
     "cluster": Cluster,
@@ -58,6 +60,7 @@ KINDS: dict[str, type[Stored]] = {
     "project-drills": ProjectDrills,
     "tag-record": TagRecord,
     "rehearsal": Rehearsal,
+    "declared-names": DeclaredNames,
 }
 _KIND_OF: dict[type[object], str] = {cls: kind for kind, cls in KINDS.items()}
 _NIL = msgspec.Raw(b"\xc0")

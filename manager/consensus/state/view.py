@@ -11,7 +11,7 @@ from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline
-from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
+from pyswarm.common.types.deployment import DeclaredNames, Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.image_checks import TagRecord
@@ -63,6 +63,7 @@ class View(ABC):
     deployments: Table[Deployment]
     deployment_files: Table[DeploymentFile]
     project_locks: Table[ProjectLock]
+    declared_names: Table[DeclaredNames]
     drills: Table[ProjectDrills]
     rehearsals: Table[Rehearsal]
     domain_certificates: Table[DomainCertificate]
@@ -101,6 +102,7 @@ class LiveView(View):
         self.deployments: LiveTable[Deployment] = LiveTable("deployment")
         self.deployment_files: LiveTable[DeploymentFile] = LiveTable("deployment-file")
         self.project_locks: LiveTable[ProjectLock] = LiveTable("project-lock")
+        self.declared_names: LiveTable[DeclaredNames] = LiveTable("declared-names")
         self.drills: LiveTable[ProjectDrills] = LiveTable("project-drills")
         self.rehearsals: LiveTable[Rehearsal] = LiveTable("rehearsal")
         self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
@@ -115,7 +117,7 @@ class LiveView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
-                    *(self.zones, self.drills, self.tag_records, self.rehearsals),
+                    *(self.zones, self.drills, self.tag_records, self.rehearsals, self.declared_names),
                 )
             },
         )
@@ -160,6 +162,7 @@ class StagedView(View):
         self.deployments: StagedTable[Deployment] = StagedTable(live.deployments, LiveTable)
         self.deployment_files: StagedTable[DeploymentFile] = StagedTable(live.deployment_files, LiveTable)
         self.project_locks: StagedTable[ProjectLock] = StagedTable(live.project_locks, LiveTable)
+        self.declared_names: StagedTable[DeclaredNames] = StagedTable(live.declared_names, LiveTable)
         self.drills: StagedTable[ProjectDrills] = StagedTable(live.drills, LiveTable)
         self.rehearsals: StagedTable[Rehearsal] = StagedTable(live.rehearsals, LiveTable)
         self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
@@ -173,7 +176,7 @@ class StagedView(View):
                     *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
-                    *(self.zones, self.drills, self.tag_records, self.rehearsals),
+                    *(self.zones, self.drills, self.tag_records, self.rehearsals, self.declared_names),
                 )
             },
         )

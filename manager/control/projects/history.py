@@ -27,6 +27,7 @@ from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks,
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.tasks.deployments import observed, records
+from pyswarm.manager.tasks.deployments.declared_names import declare_names
 from pyswarm.manager.tasks.deployments.ended import record_ended
 from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, is_settling, rollback_target
 from pyswarm.manager.tasks.deployments.observer import settle, update_with_files
@@ -42,6 +43,7 @@ log = get_logger("deployments")
 
 _MAX_LINES = 100
 _MAX_BACKUPS = 1000
+_MAX_NAMES = 10_000
 
 
 class ProjectHistory(ControlHandlers):
@@ -141,6 +143,18 @@ class ProjectHistory(ControlHandlers):
             await self._store.update(build, reason="deployment")
         else:
             await update_with_files(self._store, snapshot, build)
+        return pb.Empty()
+
+    @handles(calls.DECLARE_NAMES)
+    async def declare(self, request: pb.DeclareNamesRequest, _context: HandlerContext) -> pb.Empty:
+        """Stores the short names that the project's files declare."""
+        await self._raft.read_barrier()
+        require_project(self._store.view, request.name)
+        if len(request.names) > _MAX_NAMES:
+            raise InvalidArgument(f"a stack can declare at most {_MAX_NAMES} services and aliases")
+        await self._store.update(
+            lambda tx: declare_names(tx, request.name, request.names), reason="declared names"
+        )
         return pb.Empty()
 
     @handles(calls.REMOVE_DEPLOYMENT)

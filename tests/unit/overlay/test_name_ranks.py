@@ -6,7 +6,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pyswarm.overlay.dns.answers import A, ClusterNames
+from pyswarm.overlay.dns.answers import NXDOMAIN, SERVFAIL, A, Answer, ClusterNames
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
 
 #: The shared network comes first in the alphabet.
@@ -88,3 +88,19 @@ def test_a_short_name_leads_to_the_own_stack_first(network: str, name: str) -> N
 def test_a_name_with_a_network_leads_to_that_network_even_in_another_stack() -> None:
     holders = Holder("news_db", "news", "news_default", alias="db"), Holder("wiki_db", "wiki", alias="db")
     assert resolve("db.edge", "news", *holders, are_isolated=False) == {"wiki_db"}
+
+
+@pytest.mark.parametrize("name", ["db", "tasks.db"])
+def test_a_service_on_a_network_that_the_client_lacks_keeps_its_short_name(name: str) -> None:
+    state = OverlayState(networks=NETWORKS)
+    for holder in (Holder("news_app", "news"), Holder("news_db", "news", "news_default", "db")):
+        attached = (ServiceNetwork(holder.network, aliases=(holder.alias,)),)
+        state.services[holder.name] = ServiceEntry(holder.name, holder.name, attached, stack=holder.stack)
+    attached = (ServiceNetwork("edge", "10.0.0.9", ("db",)),)
+    state.services["wiki_db"] = ServiceEntry("wiki_db", "wiki_db", attached, stack="wiki")
+    edge = frozenset({"edge"})
+    assert ClusterNames(state).answer(name.split("."), A, edge, ["10.0.0.2"]) == Answer(
+        rcode=SERVFAIL, lacks_client=True
+    )
+    state.endpoints["edge", "t1"] = EndpointEntry("t1", "edge", "10.0.0.2", "", "node", "news_app", "news_app", 1)
+    assert ClusterNames(state).answer(name.split("."), A, edge, ["10.0.0.2"]) == Answer(rcode=NXDOMAIN)

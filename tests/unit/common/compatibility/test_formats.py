@@ -39,6 +39,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.cluster import ClusterExtras
+from pyswarm.common.types.deployment import DeclaredNames
 from pyswarm.common.types.service import Canaries, ServiceExtras
 from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.consensus.state.machine import Machine
@@ -81,7 +82,8 @@ def is_new(mark: object, number: int) -> bool:
 
 
 def fields_of_format(number: int) -> Iterator[tuple[str, set[str]]]:
-    waiting: list[type[msgspec.Struct]] = list(entry.KINDS.values())
+    # Every stored ``DeclaredNames`` has a value in its marked field, so the whole kind is new.
+    waiting: list[type[msgspec.Struct]] = [kind for kind in entry.KINDS.values() if kind is not DeclaredNames]
     seen = set(waiting)
     while waiting:
         kind = waiting.pop()
@@ -111,6 +113,7 @@ def test_every_field_that_the_previous_release_lacks_is_marked_with_the_new_form
     ("obj", "number"),
     [
         (TEMPLATED, OLD),
+        (DeclaredNames(id="shop", names=("db",)), NEW),
         (Cluster(id="c1", manager_format=OLD), OLD),
         (Cluster(id="c1", manager_format=NEWEST_FORMAT), NEWEST_FORMAT),
         (Whole(one=NewPart(mode="old"), several=(NewPart(),)), OLD),

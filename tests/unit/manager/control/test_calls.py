@@ -36,7 +36,15 @@ def test_only_calls_that_store_nothing_of_the_callers_go_unchecked() -> None:
     unchecked = {call.name for call in CALLS if call.role is None and call.effect is not Effect.READ}
     # GetDomainCA creates the swarm's CA for domains on first use.
     # The handlers of locks check the role themselves, as renewals would flood the audit trail.
-    assert unchecked == {"AuditRefusal", "GetDomainCA", "GiveImage", "LockProject", "UnlockProject"}
+    # So does that of DeclareNames, which even a deployment without changes calls.
+    assert unchecked == {
+        "AuditRefusal",
+        "DeclareNames",
+        "GetDomainCA",
+        "GiveImage",
+        "LockProject",
+        "UnlockProject",
+    }
 
 
 def test_a_call_with_a_role_is_never_answered_without_the_leaders_check() -> None:

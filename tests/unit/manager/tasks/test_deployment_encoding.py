@@ -8,6 +8,7 @@ import pytest
 
 from pyswarm.common.types import NetworkSpec, SecretSpec, ServiceSpec
 from pyswarm.common.types.deployment import (
+    DeclaredNames,
     Deployment,
     DeploymentFile,
     DeploymentNote,
@@ -55,3 +56,8 @@ def test_the_encoding_of_a_deployment_of_files_has_not_changed() -> None:
 def test_the_encoding_of_an_observed_deployment_has_not_changed() -> None:
     stored = bytes.fromhex((GOLDEN / "observed_deployment_v10.hex").read_text())
     assert entry.decode_object("deployment", msgspec.Raw(stored)) == Deployment(id="shop/1", is_observed=True)
+
+
+def test_the_encoding_of_declared_names_has_not_changed() -> None:
+    stored = bytes.fromhex((GOLDEN / "declared_names_v11.hex").read_text())
+    assert entry.decode_object("declared-names", msgspec.Raw(stored)) == DeclaredNames(id="shop", names=("db",))

@@ -13,6 +13,7 @@ from support.simulated.host import Container, Directory, Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
+from pyswarm.common.types import ReplicatedMode, ServiceMode
 from pyswarm.common.types.node import PluginDescription
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.orchestrator import plan_reaper
@@ -160,7 +161,10 @@ def test_a_service_of_the_same_name_waits_whatever_its_volume_is_called(world: W
 
 def test_a_further_replica_waits(world: World) -> None:
     lost = silent_database(world)
-    run(world, "service scale -d db=2")
+    service, two = world.store.view.services.find("db"), ServiceMode(replicated=ReplicatedMode(replicas=2))
+    # Only an earlier release accepts a second replica.
+    world.run(world.store.update(lambda tx: tx.update(replace(service, spec=replace(service.spec, mode=two)))))
+    world.wait(15)
     assert hosts_in_use(world) == [lost]
 
 

@@ -81,6 +81,7 @@ class World:
         self.services: dict[str, Service] = {}
         self.networks: dict[str, Network] = {}
         self.volumes: dict[str, Volume] = {}
+        self.declared_names: dict[str, object] = {}
         self.tasks = Tasks()
         self.cluster = Cluster(id="c")
         self.known = [a_network() for _ in range(3)]
