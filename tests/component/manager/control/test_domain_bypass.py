@@ -28,6 +28,8 @@ QUICK = {"update_config": {"monitor": "50ms"}}
 
 @pytest.fixture
 async def swarm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ComposeSwarm]:
+    # A cached status would not show the last change.
+    monkeypatch.setattr("pyswarm.manager.monitoring.status.collector._REUSE_FACTOR", 0)
     async with compose_swarm(tmp_path, monkeypatch) as swarm:
         yield swarm
 
