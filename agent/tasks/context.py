@@ -15,6 +15,7 @@ from pyswarm.agent.secrets.files import TaskFiles
 from pyswarm.agent.tasks.binds import BindSources
 from pyswarm.agent.tasks.db import TaskJournal
 from pyswarm.agent.tasks.sidecars import SharedNetworks
+from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.runtime.clock import Clock
@@ -34,6 +35,7 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     logs: LogFeed
     binds: BindSources
     volumes: TaskVolumes
+    single_files: SingleFiles
     task_use: TaskUseRecord
     journal: TaskJournal
     clock: Clock

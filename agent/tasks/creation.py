@@ -6,6 +6,7 @@ from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.expand import expanded
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
 from pyswarm.common.errors import PyswarmError
+from pyswarm.common.nodes.engine_support import mounts_subpaths
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.types import Task
 
@@ -30,8 +31,9 @@ async def create_container(
     await context.binds.require(filled.spec.container_spec.mounts)
     mounts = await context.files.place(task, context.describe())
     async with context.volumes.provided(filled) as with_volumes:
+        is_native = mounts_subpaths(context.describe())
         container = await context.engine.create(
-            with_volumes,
+            with_volumes if is_native else context.single_files.for_older_engine(with_volumes),
             context.networks.attachments(task),
             egress=context.networks.needs_egress(task),
             mounts=mounts,

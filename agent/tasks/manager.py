@@ -354,4 +354,5 @@ class TaskManager(TaskDriver):
         if self._exit_watch is not None:
             self._exit_watch.cancel()
         self._context.files.release(self.task)
+        self._context.single_files.release(self.task)
         self._context.shared_networks.leave(self.task)

@@ -189,6 +189,7 @@ class ContainerSteps:
             # The files are gone if the host was restarted after the container was created.
             await self._context.files.place(self._task, self._context.describe())
             await self._context.volumes.mount(self._task)
+            await self._context.single_files.provide(self._task)
             await self._context.networks.restrict_ports(self._task)
             await self._context.networks.require_isolation(self._task)
             self.is_starting = True

@@ -37,6 +37,7 @@ from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.agent.tasks.sidecars import SharedNetworks
 from pyswarm.agent.tasks.transitions import may_be_outdated, stopped
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.errors import InvalidArgument, PyswarmError
@@ -123,6 +124,7 @@ class Worker:
             logs=logs,
             binds=BindSources(),
             volumes=TaskVolumes(engine, volumes),
+            single_files=SingleFiles(volumes),
             task_use=task_use,
             journal=journal,
             clock=clock,
@@ -489,6 +491,8 @@ class Worker:
         running = {container.task_id for container in found if container.running}
         exited = [self._managers[task_id] for task_id in task_ids - running if task_id in self._managers]
         await self._files.sweep(running, [manager.task for manager in exited if manager.state.ended])
+        unended = {task_id for task_id, manager in self._managers.items() if not manager.state.ended}
+        self._context.single_files.sweep(running | unended)
         for container in found:
             owner = self._managers.get(container.task_id)
             if owner is None:
@@ -566,8 +570,9 @@ class Worker:
         )
 
     async def remove_files(self) -> None:
-        """Removes all secrets and configs from this host, even if containers still use them."""
+        """Removes all secrets, configs and mounts of single files from this host, even if containers use them."""
         await self._files.remove_all()
+        self._context.single_files.sweep()
 
     async def leave_overlay(self) -> None:
         """Removes the overlay's devices and leaves the routing mesh, which works without the engine."""

@@ -145,7 +145,7 @@ def has_label(labels: Mapping[str, str], wanted: str) -> bool:
     return key in labels and (not has_value or labels[key] == value)
 
 
-#: On the volume of a project's writable directory: that directory, in a form such as ``./data``.
+#: On the volume of a project's writable directory or file: that path, in a form such as ``./data``.
 SOURCE_LABEL = "pyswarm.compose.source"
 #: On a swarm that has taken over a Docker Swarm: the last day on which that can be undone, such as ``2030-01-31``.
 UNDO_UNTIL_LABEL = "pyswarm.move-in.undo-until"

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
+from pyswarm.common.docker.single_files import mounted_file
 from pyswarm.common.types import NodeDescription, PluginDescription, TaskSpec
 from pyswarm.common.types.container import BindOptions, HostOptions, Mount, TmpfsOptions, VolumeOptions
 
@@ -106,7 +107,7 @@ def _mount_options(mount: Mount) -> Iterator[str]:
         yield "bind-recursive=writable"
     if bind.read_only_force_recursive:
         yield "bind-recursive=readonly"
-    if (mount.volume_options or VolumeOptions()).subpath:
+    if (mount.volume_options or VolumeOptions()).subpath and not mounted_file(mount):
         yield "volume-subpath"
     tmpfs = mount.tmpfs_options or TmpfsOptions()
     if not all(PLAIN_TMPFS_OPTION.fullmatch("=".join(option)) for option in tmpfs.options):
@@ -161,6 +162,12 @@ def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
     if all(map(_CPU_LIST.fullmatch, (needs.cpuset, cpus))) and not _cpus_in(needs.cpuset) <= _cpus_in(cpus):
         return f"this node has only the CPUs {cpus}; change --cpuset-cpus"
     return ""
+
+
+def mounts_subpaths(description: NodeDescription) -> bool:
+    """Returns whether a node's engine can mount a part of a volume. An unknown version does not count."""
+    api = _API.fullmatch(description.engine.api_version)
+    return api is not None and (int(api[1]), int(api[2])) >= _NEEDS_ENGINE["volume-subpath"][0]
 
 
 def too_old(needs: EngineNeeds, api: Api, engine_version: str) -> str:

@@ -58,7 +58,7 @@ def kept_by_project(volume: VolumeInfo, project: str, *, directory: str, is_in_s
     """Returns why ``compose down -v`` must not remove a volume with the project's label, as a clause such as
     "it is external". Empty if the volume may be removed.
 
-    ``directory`` is the project's directory whose files the volume has, if any. ``is_in_swarm`` says that the
+    ``directory`` is the project's directory or file that the volume keeps, if any. ``is_in_swarm`` says that the
     project had services until now, or that the swarm has finished taking it over.
     """
     provenance = volume.provenance or Provenance()
@@ -67,7 +67,7 @@ def kept_by_project(volume: VolumeInfo, project: str, *, directory: str, is_in_s
     if provenance.is_external:
         return "it is external"
     if directory:
-        return f"it has the data of the directory {directory}"
+        return f"it has the data of {directory}"
     if volume.state is CopyState.MOVED_OUT:
         return "Docker Compose has taken it back"
     if not is_in_swarm and is_volume_of_compose(volume.name, volume.labels, project):

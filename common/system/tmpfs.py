@@ -1,11 +1,11 @@
-"""Mounts and unmounts a tmpfs, for files that must not reach a disk."""
+"""Mounts and unmounts a tmpfs, for files that must not reach a disk, and the bind mount of an open file."""
 
 import ctypes
 import errno
 import os
 from pathlib import Path
 
-_MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 0x2, 0x4, 0x8
+_MS_NOSUID, _MS_NODEV, _MS_NOEXEC, _MS_BIND = 0x2, 0x4, 0x8, 0x1000
 _MNT_DETACH, _UMOUNT_NOFOLLOW = 0x2, 0x8
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -23,6 +23,14 @@ def mount_tmpfs(directory: Path, options: str, *, can_execute: bool = False) -> 
         if exc.errno != errno.EINVAL:
             raise
         _mount(directory, flags, options)
+
+
+def bind_open_file(descriptor: int, point: Path) -> None:
+    """Mounts an open file at ``point``, whatever has become of the file's name. Raises OSError."""
+    source = f"/proc/self/fd/{descriptor}".encode()
+    if _libc.mount(source, os.fsencode(point), None, ctypes.c_ulong(_MS_BIND), None) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, f"cannot mount a file: {os.strerror(number)}", str(point))
 
 
 def unmount(directory: Path) -> bool:

@@ -47,3 +47,58 @@ def test_a_shared_directory_is_filled_once_and_a_read_only_one_follows_its_files
     (kept,) = (one["Name"] for one in cluster.get("/pyswarm/volumes")["Volumes"] if "site_" in one["Name"])
     assert kept.startswith("site_data-")
     cluster.lab.sh(cluster.ask, "pyswarm", "volume", "rm", "--all-nodes", kept)
+
+
+FILE_COMPOSE = """
+services:
+  proxy:
+    image: busybox:latest
+    restart: always
+    stop_signal: KILL
+    command: sleep 9999
+    read_only: true
+    volumes: ["./acme.json:/acme.json"]
+    deploy: {placement: {constraints: [node.hostname==HOST]}}
+"""
+
+
+@pytest.mark.parametrize("host", ["h1", "h2"], ids=["oldest engine", "engine 26"])
+def test_an_empty_file_gets_edits_until_a_container_writes_to_it(
+    cluster: Cluster, tmp_path: Path, host: str
+) -> None:
+    def compose(*argv: str) -> str:
+        command = ("pyswarm", "compose", "-p", f"file{host}", "-f", str(tmp_path / "compose.yaml"), *argv)
+        done = cluster.lab.sh(cluster.ask, *command)
+        return done.stdout + done.stderr
+
+    def content() -> str:
+        compose("cp", "proxy:/acme.json", str(tmp_path / "copy"))
+        return (tmp_path / "copy").read_text()
+
+    files(tmp_path, {"compose.yaml": FILE_COMPOSE.replace("HOST", host), "acme.json": ""})
+    try:
+        compose("up")
+        files(tmp_path, {"acme.json": "edited\n"})
+        compose("up")
+        compose("exec", "-T", "proxy", "sh", "-c", "echo written >> /acme.json")
+        assert content() == "edited\nwritten\n"
+        compose("backup")
+
+        files(tmp_path, {"acme.json": "edited again\n"})
+        assert "is data, as a container has changed acme.json" in compose("up")
+        compose("exec", "-T", "proxy", "sh", "-c", "echo after the backup >> /acme.json")
+        compose("down")
+        (tmp_path / "acme.json").unlink()
+        compose("up")
+        assert content() == "edited\nwritten\nafter the backup\n"
+        compose("restore", "--force")
+        assert content() == "edited\nwritten\n"
+    finally:
+        compose("down", "-v")
+        kept = [
+            f"{host}/{volume['Name']}"
+            for volume in cluster.get("/pyswarm/volumes")["Volumes"]
+            if volume["Name"].startswith(f"file{host}_")
+        ]
+        cluster.lab.sh(cluster.ask, "pyswarm", "volume", "rm", *kept)
+    assert not list(cluster.lab.datadir.glob(f"{host}/pyswarm-volumes/mounted-files/*"))

@@ -120,4 +120,20 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/resources/volume_records/test_finding_hosts.py"
         "::test_an_operator_learns_of_no_path_and_labels_no_volume_for_another_stack",
     ),
+    safeguard(
+        "edited-file-leaves-its-volume",
+        "a file that has a volume keeps it, whatever the client has at its path",
+        "is_data_file",
+        "if file_volume(project.name, portable) in deployed.volumes:",
+        "if False:",
+        "unit/cli/deploy/test_data_files.py::test_a_file_keeps_its_volume_whatever_the_client_has",
+    ),
+    safeguard(
+        "single-file-follows-a-link",
+        "a link in the place of a volume's file does not lead a container to the host's files",
+        "_mount_regular_file",
+        " | os.O_NOFOLLOW",
+        "",
+        "integration/test_single_files.py::test_a_link_in_the_files_place_is_not_followed",
+    ),
 )

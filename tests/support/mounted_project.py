@@ -6,7 +6,7 @@ from typing import Any
 
 from pyswarm.cli.composefile.cluster.translate import Translation, translate
 from pyswarm.cli.composefile.project.load import load_project
-from pyswarm.cli.composefile.project.model import ProjectOptions
+from pyswarm.cli.composefile.project.model import Project, ProjectOptions
 
 
 def files(directory: Path, contents: dict[str, str | bytes]) -> None:
@@ -18,14 +18,19 @@ def files(directory: Path, contents: dict[str, str | bytes]) -> None:
 
 
 def translated(directory: Path, *only: str, volumes: Any = None, **services: Any) -> Translation:
-    """Writes the Compose project ``p`` with these services, and returns its translation for a swarm. A service
-    that is given as a list has that list as its volumes. HOME is beside the project's directory.
+    """Writes the Compose project ``p`` as ``written_project`` does, and returns its translation for a swarm."""
+    return translate(written_project(directory, *only, volumes=volumes, **services))
+
+
+def written_project(directory: Path, *only: str, volumes: Any = None, **services: Any) -> Project:
+    """Writes the Compose project ``p`` with these services, and loads it. A service that is given as a list has
+    that list as its volumes. HOME is beside the project's directory.
     """
     given = {name: one if isinstance(one, dict) else {"volumes": one} for name, one in services.items()}
     model = {name: {"image": "busybox", "restart": "always", **one} for name, one in given.items()}
     files(directory, {"compose.yaml": json.dumps({"services": model, "volumes": volumes or {}}, indent=1)})
     options = ProjectOptions(files=(str(directory / "compose.yaml"),), name="p", services=only)
-    return translate(load_project(options, {"HOME": str(directory.parent / "home")}))
+    return load_project(options, {"HOME": str(directory.parent / "home")})
 
 
 def template_of(services: list[dict[str, Any]], name: str) -> Any:

@@ -171,6 +171,7 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
     tasks that the user wants.
     """
     from pyswarm.cli.composefile.cluster.translate import translate
+    from pyswarm.cli.deploy.current.files import deployed_files
     from pyswarm.cli.deploy.current.networks import known_networks
     from pyswarm.cli.deploy.current.ownership import kept_restarts
     from pyswarm.cli.deploy.move_in.record import moved_project
@@ -181,7 +182,9 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
         warn(None, [f"the last update of {name} was rolled back, so it runs the version before"])
         return
     project = moved_project(client, project)
-    translation = translate(project, known_networks(client, project), kept_restarts([service]))
+    translation = translate(
+        project, known_networks(client, project), kept_restarts([service]), deployed_files(client, project)
+    )
     others = frozenset(spec["Name"] for spec in translation.stack.services) - {name}
     choices = Choices(left_out=others, resolve_image="never")
     if PULLED_LABEL in service["Spec"]["Labels"]:

@@ -116,6 +116,7 @@ def _create(
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.applying.generated_secrets import generate_secrets
     from pyswarm.cli.deploy.builds.pulling import is_pulled
+    from pyswarm.cli.deploy.current.files import deployed_files
     from pyswarm.cli.deploy.current.networks import known_networks
     from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.one_off.copies import with_copies
@@ -129,7 +130,9 @@ def _create(
     runs_pulled = is_pulled(listed(client, "services", project.name), with_tag(project.image_of(job.service)))
     no_build = options["no_build"] or (runs_pulled and not options["build"])
     project, name = with_job(moved_project(client, project), job), service_name(project.name, job.key)
-    translation = translate(project, known_networks(client, project))
+    translation = translate(
+        project, known_networks(client, project), deployed_files=deployed_files(client, project)
+    )
     finish_spec(translation, name, project.model["services"][job.key], is_attached=is_attached)
     generate_secrets(client, project)
     translation = translation._replace(stack=with_copies(client, project, translation.stack, name))

@@ -91,6 +91,7 @@ def selection_of(client: Client, project: "Project", options: dict[str, Any]) ->
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.composefile.convert.names import service_name
+    from pyswarm.cli.deploy.current.files import deployed_files
     from pyswarm.cli.deploy.current.networks import known_networks
     from pyswarm.cli.deploy.current.ownership import kept_restarts
     from pyswarm.cli.deploy.planning.plan import Choices
@@ -100,7 +101,7 @@ def selection_of(client: Client, project: "Project", options: dict[str, Any]) ->
     remove_orphans = options["remove_orphans"] or from_variable
     networks = known_networks(client, project, kept=_kept(project, options), remove_orphans=remove_orphans)
     restarts = kept_restarts(listed(client, "services", project.name))
-    translation = for_these_hosts(client, translate(project, networks, restarts))
+    translation = for_these_hosts(client, translate(project, networks, restarts, deployed_files(client, project)))
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
     forced = set(named if options["force_recreate"] else ())

@@ -10,6 +10,7 @@ from pyswarm.cli.composefile.cluster.addresses import SwarmNetwork, add_addresse
 from pyswarm.cli.composefile.cluster.braces import escape_braces
 from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
+from pyswarm.cli.composefile.cluster.mounts.data_files import DeployedFiles
 from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices, ProjectNotice, notice_lines
@@ -66,20 +67,21 @@ def translate(
     project: Project,
     known_networks: Mapping[str, SwarmNetwork] | None = None,
     kept_restarts: Mapping[str, str] | None = None,
+    deployed_files: DeployedFiles | None = None,
 ) -> Translation:
     """Translates a Compose project into a stack that does in a swarm, as far as possible, what the project does on
     one host. Raises CliError for an invalid value, and for a setting that a swarm can neither apply nor ignore.
 
     ``known_networks`` is what the swarm says about the project's networks. Without it, all count as new.
     ``kept_restarts`` has the restart conditions that services have brought from a stack, by their names in the
-    swarm.
+    swarm. Without ``deployed_files``, all mounted files count as new.
     """
     notices = Notices()
     try:
         check_keys(project.model, notices)
         config = _config(project, kept_restarts or {}, notices)
         add_addresses(project, config, known_networks or {}, notices)
-        storage = add_mounts(project, config, notices)
+        storage = add_mounts(project, config, deployed_files or DeployedFiles(), notices)
         stack = stack_of(project.name, config)
     except InvalidValue as exc:
         raise project.error(*(int(key) if key.isdecimal() else key for key in exc.keys), message=str(exc)) from exc

@@ -55,11 +55,13 @@ EXEMPT = {
     "The client goes on to read or write the path, or refuses it, so the error ends the command.": (
         "cli/api/remote/tcp.py",
         "cli/commands/service/cp.py",
+        "cli/composefile/cluster/mounts/data_files.py",
         "cli/composefile/cluster/mounts/directories.py",
         "cli/composefile/cluster/mounts/secrets.py",
         "cli/composefile/cluster/mounts/translate.py",
         "cli/composefile/cluster/mounts/walk.py",
         "cli/deploy/builds/sources.py",
+        "cli/deploy/current/files.py",
         "cli/deploy/storage/directories/live_edits.py",
         "cli/tasks/container/archives.py",
     ),

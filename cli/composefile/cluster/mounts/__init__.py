@@ -5,5 +5,6 @@
 - An absolute path is a path of the host on which the task runs, unless another mount names the same path as a path
   of the client.
 - The client's writable directories become volumes, and so do the mounted directories within them.
-- The client's files and its other directories are sent with the service, as secrets.
+- So do the client's writable files that are data (``data_files.py``).
+- The client's other files and its other directories are sent with the service, as secrets.
 """

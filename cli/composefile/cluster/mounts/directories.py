@@ -1,10 +1,11 @@
-"""Decides which of the directories that a Compose project bind-mounts from the client, the machine on which the
-command runs, become volumes in the swarm.
+"""Decides which of the directories and files that a Compose project bind-mounts from the client, the machine on
+which the command runs, become volumes in the swarm.
 """
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 
+from pyswarm.cli.composefile.cluster.mounts.data_files import DeployedFiles, file_volume, is_data_file
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
@@ -38,38 +39,68 @@ def missing(project: Project, declared: Declared) -> ComposeError | None:
     return project.error(*declared.keys[:-1], int(declared.keys[-1]), message=message)
 
 
-def directories(project: Project, paths: ClientPaths, mounts: Iterable[Declared]) -> dict[str, Directory]:
-    """Returns, by absolute path, the directories that become volumes, among those that services mount from the
-    client (the machine on which the command runs). These are the directories that any service can write to, also
-    through a mount of a directory above.
+def directories(
+    project: Project, paths: ClientPaths, mounts: Iterable[tuple[str, Declared]], deployed: DeployedFiles
+) -> dict[str, Directory]:
+    """Returns, by absolute path, the directories and files that become volumes, among those that services mount
+    from the client (the machine on which the command runs). These are the directories that any service can write
+    to, also through a mount of a directory above, and the files that are data. Each of ``mounts`` comes with its
+    service.
 
     A nested directory is a volume of its own, because Docker Engine before version 26 cannot mount a part of a
-    volume. Raises InvalidValue if a symbolic link gives such a directory two paths.
+    volume. Raises InvalidValue if a symbolic link gives such a directory or file two paths.
     """
-    client_directories = []
-    for declared in mounts:
-        path = client_path(declared, paths)
-        if path and is_directory(path):
-            client_directories.append((path, declared))
-    writable = {path for path, declared in client_directories if declared.is_writable}
-    volume_paths = sorted(
-        {path for path, _ in client_directories if any(is_within(path, outer) for outer in writable)}
-    )
+    by_path: dict[str, list[tuple[str, Declared]]] = {}
+    for name, declared in mounts:
+        if path := client_path(declared, paths):
+            by_path.setdefault(path, []).append((name, declared))
+    files = _data_files(project, paths, by_path, deployed)
+    candidates = [
+        (path, declared)
+        for path in by_path
+        if is_directory(path) or path in files
+        for _, declared in by_path[path]
+    ]
+    writable = {path for path, declared in candidates if declared.is_writable}
+    volume_paths = sorted({path for path, _ in candidates if any(is_within(path, outer) for outer in writable)})
     by_real_path = {os.path.realpath(path): path for path in volume_paths}
-    for path, declared in client_directories:
+    for path, declared in candidates:
         if (same := by_real_path.get(os.path.realpath(path), path)) != path:
             raise declared.error(
-                f"{paths.portable(path)} and {paths.portable(same)} are one directory, through a symbolic link: "
+                f"{paths.portable(path)} and {paths.portable(same)} are one "
+                f"{'file' if path in files else 'directory'}, through a symbolic link: "
                 "use one of the two paths everywhere"
             )
-    errors = {path: error for path, declared in client_directories if (error := missing(project, declared))}
-    return {
-        path: Directory(
+    errors = {path: error for path, declared in candidates if (error := missing(project, declared))}
+    found = {}
+    for path in volume_paths:
+        portable, below = paths.portable(path), [inner for inner in volume_paths if is_below(inner, path)]
+        found[path] = Directory(
             path,
-            paths.portable(path),
-            derived_name(project.name, paths.portable(path), max_chars=MAX_VOLUME_NAME_CHARS),
-            tuple(os.path.relpath(inner, path) for inner in volume_paths if is_below(inner, path)),
+            portable,
+            file_volume(project.name, portable) if path in files else _directory_volume(project, portable),
+            tuple(os.path.relpath(inner, path) for inner in below),
             errors.get(path),
+            os.path.basename(path) if path in files else "",
+            tuple(os.path.relpath(inner, path) for inner in below if inner in files),
         )
-        for path in volume_paths
-    }
+    return found
+
+
+def _data_files(
+    project: Project,
+    paths: ClientPaths,
+    by_path: Mapping[str, Sequence[tuple[str, Declared]]],
+    deployed: DeployedFiles,
+) -> set[str]:
+    """Returns those of the client's mounted paths that are files with data."""
+    files = set()
+    for path, mounts in by_path.items():
+        outer = (_directory_volume(project, paths.portable(other)) for other in by_path if is_below(path, other))
+        if is_data_file(project, paths.portable(path), mounts, deployed, outer):
+            files.add(path)
+    return files
+
+
+def _directory_volume(project: Project, portable: str) -> str:
+    return derived_name(project.name, portable, max_chars=MAX_VOLUME_NAME_CHARS)

@@ -27,6 +27,9 @@ class Directory(NamedTuple):
     ``path`` is absolute, and ``portable`` is the same path in a form such as ``./data``. ``inner`` has the
     relative names of the directories below it that are volumes themselves. ``missing`` is the error to report if
     the directory must exist, and does not.
+
+    With ``file_name``, ``path`` is a single file, and the volume is a directory with only a file of that name.
+    ``inner_files`` are those of the ``inner`` names that are such files.
     """
 
     path: str
@@ -34,6 +37,8 @@ class Directory(NamedTuple):
     volume: str
     inner: tuple[str, ...]
     missing: ComposeError | None
+    file_name: str = ""
+    inner_files: tuple[str, ...] = ()
 
 
 class ServiceGroup(NamedTuple):

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from pyswarm.cli.composefile.cluster.differences import NoticeKind
 from pyswarm.cli.composefile.cluster.mounts import sharing
+from pyswarm.cli.composefile.cluster.mounts.data_files import DeployedFiles, is_sqlite
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
 from pyswarm.cli.composefile.cluster.mounts.directories import (
     client_path,
@@ -38,14 +39,14 @@ from pyswarm.common.docker.recorded_paths import is_below, is_within
 from pyswarm.common.volumes.derived_names import anonymous_name
 
 
-def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectStorage:
+def add_mounts(project: Project, config: Config, deployed: DeployedFiles, notices: Notices) -> ProjectStorage:
     """Rewrites the project's mounts for a swarm, and adds them to the services in the stack configuration
     ``config``, in place, along with the top-level volumes and secrets that they need.
 
     Returns what ``compose up`` has to know about the project's data, such as which services need the same host.
     Raises InvalidValue.
     """
-    mounts = _Mounts(project, config["volumes"])
+    mounts = _Mounts(project, config["volumes"], deployed)
     for name, service in config["services"].items():
         mounts.add_to(name, service, notices)
     config["volumes"] = mounts.volumes
@@ -61,7 +62,7 @@ class _Mounts:
     which host, must not depend on what is started today.
     """
 
-    def __init__(self, project: Project, volumes: dict[str, Config]) -> None:
+    def __init__(self, project: Project, volumes: dict[str, Config], deployed: DeployedFiles) -> None:
         self._project = project
         self._services = {**project.model["services"], **project.disabled}
         self._declared = {name: self._declared_by(name) for name in self._services}
@@ -69,7 +70,7 @@ class _Mounts:
         self._paths = ClientPaths(
             os.path.normpath(project.directory), project.environment.get("HOME", ""), project.written_binds
         )
-        self._directories = directories(project, self._paths, (declared for _, declared in self._all_declared))
+        self._directories = directories(project, self._paths, self._all_declared, deployed)
         self.sent = SentPaths(project.name)
         self.volumes = dict(volumes)
 
@@ -192,11 +193,12 @@ class _Mounts:
                         yield self._directory_mount(directory, target, declared), declared
 
     def _directory_mount(self, directory: Directory, target: str, declared: Declared) -> Config:
-        """Returns the mount of the volume that replaces a bind-mounted directory of this machine, and adds that
-        volume to ``self.volumes``.
+        """Returns the mount of the volume that replaces a bind-mounted directory or file of this machine, and
+        adds that volume to ``self.volumes``.
         """
         self.volumes[directory.volume] = {"name": directory.volume, "labels": {SOURCE_LABEL: directory.portable}}
-        mount = {"type": "volume", "source": directory.volume, "target": target, "volume": {"nocopy": True}}
+        options = {"nocopy": True, "subpath": directory.file_name} if directory.file_name else {"nocopy": True}
+        mount = {"type": "volume", "source": directory.volume, "target": target, "volume": options}
         return mount if declared.is_writable else {**mount, "read_only": True}
 
     def _translated(self, declared: Declared) -> Config:
@@ -233,7 +235,9 @@ class _Mounts:
         for kind, start in (("secrets", SECRETS_FOLDER), ("configs", "/")):
             given = (reference.get("target", reference["source"]) for reference in service.get(kind, ()))
             modes |= {posixpath.normpath(posixpath.join(start, target)): FILE_MODE for target in given}
-        modes |= {mount["target"]: DIRECTORY_MODE for mount in service["volumes"]}
+        file_volumes = {directory.volume for directory in self._directories.values() if directory.file_name}
+        for mount in service["volumes"]:
+            modes[mount["target"]] = FILE_MODE if mount.get("source") in file_volumes else DIRECTORY_MODE
         found: list[Sent] = []
         for declared in sent_mounts:
             path = declared.mount["source"]
@@ -292,6 +296,8 @@ class _Mounts:
         if path in self._directories:
             volume = self._directories[path].volume
             add("{path} is writable, so it becomes the volume {volume}; nothing is copied back", volume=volume)
+            if is_sqlite(path):
+                add("SQLite's journal beside {path} is lost with each task; to keep it, mount the directory")
         elif not os.path.exists(path):
             add("{path} does not exist, and is mounted as an empty directory")
         elif declared.is_writable:

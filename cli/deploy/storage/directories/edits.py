@@ -112,7 +112,8 @@ class Editor:
         ``is_new`` says that the volume was just filled, and that no container has seen it. If edits cannot be
         sent, the result usually has only a warning that says why.
         """
-        if not is_new and not strict_path.is_dir(directory.path):
+        is_present = strict_path.is_file if directory.file_name else strict_path.is_dir
+        if not is_new and not is_present(directory.path):
             return Edits(directory, [])
         try:
             info = self._baseline_info(directory)
@@ -260,13 +261,18 @@ class Editor:
     def _data_warning(self, directory: Directory, info: BaselineInfo, baseline: DirectoryBaseline) -> str:
         """Returns the warning that a directory's edits are not sent, as its volume holds the containers' data.
 
-        The warning has the command that copies a file there.
+        The warning has the command that copies a file there. A mounted file cannot be replaced in that way.
         """
-        source = typed_path(os.path.join(directory.path, "FILE"))
-        copy = quoted_command(typed_compose(), "cp", source, self._writable_place(directory))
+        ref = f"{info.hostname}/{directory.volume}"
+        if directory.file_name:
+            removal = quoted_command("pyswarm volume rm", ref)
+            remedy = f"to start again from your copy, remove its services and run {removal}"
+        else:
+            source = typed_path(os.path.join(directory.path, "FILE"))
+            copy = quoted_command(typed_compose(), "cp", source, self._writable_place(directory))
+            remedy = f"copy a file into it with {copy}"
         return (
-            f"edits in {directory.portable} are not sent: its volume {info.hostname}/{directory.volume} is data, "
-            f"as {baseline.data}; copy a file into it with {copy}"
+            f"edits in {directory.portable} are not sent: its volume {ref} is data, as {baseline.data}; {remedy}"
         )
 
     def _writable_place(self, directory: Directory) -> str:

@@ -6,15 +6,19 @@ Files are compared by their digests, because each clone of a repository has its 
 
 import os
 import stat
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
-from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
+from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE, Found, walk
 from pyswarm.cli.deploy.storage.directories.baseline import DirectoryEntry
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, digest_of
 
 #: The directory that is not compared. It differs between clones, and changes with commands that edit nothing.
 _REPOSITORY = ".git"
+#: The mode of the volume for a directory that does not exist. Everyone may write to it, because the user cannot
+#: change its owner before the first start, which would be possible on a single host.
+_NEW_MODE = stat.S_IFDIR | 0o777
 #: The permission bits that are compared. Others, such as the group's right to write, often differ with the umask
 #: with which a clone was made.
 _MODE_BITS = stat.S_IXUSR | stat.S_IROTH
@@ -32,6 +36,20 @@ class Scan(NamedTuple):
     found: dict[bytes, Found]
 
 
+def contents(directory: Directory, *left_out: str) -> Iterator[Found]:
+    """Yields what the volume of a directory or a file is to have, beginning with the volume's top. The directories
+    ``left_out`` are yielded empty, as the inner volumes are. Raises OSError and ValueError, as ``walk`` does.
+    """
+    if directory.file_name:
+        path = os.path.realpath(directory.path)
+        status = os.stat(path)
+        yield Found("", os.path.dirname(path), DIRECTORY_MODE)
+        yield Found(directory.file_name, path, status.st_mode, status)
+        return
+    mount_points = dict.fromkeys((*directory.inner, *left_out), DIRECTORY_MODE)
+    yield from walk(directory.path, mount_points | dict.fromkeys(directory.inner_files, FILE_MODE), _NEW_MODE)
+
+
 def scan(directory: Directory) -> Scan:
     """Walks a directory of the client, and returns its entries with their digests.
 
@@ -39,7 +57,7 @@ def scan(directory: Directory) -> Scan:
     """
     found: dict[bytes, Found] = {}
     size_bytes = 0
-    for file in walk(directory.path, dict.fromkeys((*directory.inner, _REPOSITORY), DIRECTORY_MODE)):
+    for file in contents(directory, _REPOSITORY):
         if file.name and file.status is not None:
             found[os.fsencode(file.name)] = file
             size_bytes += file.size_bytes

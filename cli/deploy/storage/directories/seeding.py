@@ -17,7 +17,8 @@ from urllib.parse import quote
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, Directory
-from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
+from pyswarm.cli.composefile.cluster.mounts.walk import Found
+from pyswarm.cli.deploy.storage.directories.scan import contents
 from pyswarm.cli.deploy.storage.placement.decide import Seed
 from pyswarm.cli.deploy.storage.transfer import again_if_cut_off, upload
 from pyswarm.cli.shared.errors import CliError, DaemonError
@@ -27,9 +28,6 @@ from pyswarm.common.docker.labels import SOURCE_LABEL, STACK_LABEL
 from pyswarm.common.values.sizes import human_size
 from pyswarm.common.volumes.file_digests import EXPECTED_NAME
 
-#: The mode of the volume for a directory that does not exist. Everyone may write to it, because the user cannot
-#: change its owner before the first start, which would be possible on a single host.
-_NEW_MODE = stat.S_IFDIR | 0o777
 _PIECE_BYTES = 256 * 1024
 _END = bytes(2 * tarfile.BLOCKSIZE)
 
@@ -83,7 +81,7 @@ def archive(directory: Directory) -> Iterator[bytes]:
     """
     first_names: dict[tuple[int, int], str] = {}
     with _reading(directory):
-        for found in _walk(directory):
+        for found in contents(directory):
             first = _first_name(found, first_names)
             yield from _tar_member(found.name or ".", found, "" if first == found.name else first)
     yield _END
@@ -123,10 +121,6 @@ def _tar_member(name: str, found: Found, linked_to: str = "") -> Iterator[bytes]
     yield member.tobuf(tarfile.PAX_FORMAT, "utf-8")
     if member.size:
         yield from _file_content(found)
-
-
-def _walk(directory: Directory) -> Iterator[Found]:
-    return walk(directory.path, dict.fromkeys(directory.inner, DIRECTORY_MODE), _NEW_MODE)
 
 
 def _first_name(found: Found, first_names: dict[tuple[int, int], str]) -> str:
@@ -170,7 +164,7 @@ def _readable_bytes(directory: Directory) -> int:
     """Returns the total size of the directory's files. Raises CliError if one of them cannot be opened."""
     size_bytes = 0
     with _reading(directory):
-        for found in _walk(directory):
+        for found in contents(directory):
             if found.size_bytes:
                 os.close(os.open(found.path, os.O_RDONLY))
                 size_bytes += found.size_bytes

@@ -57,6 +57,7 @@ def place_data(
         raise storage.missing[0]
     shadowing.require_sent_files(stack, storage, deployed)
     may_use_volumes = bool(storage.groups) or any(is_directory(path) for path in storage.sent)
+    may_use_volumes |= shadowing.mounts_client_volume(deployed)
     volumes = complete_volumes(client) if may_use_volumes else []
 
     facts = gather_facts(client, stack, storage, deployed, skipped, volumes, server_id, platforms_of)

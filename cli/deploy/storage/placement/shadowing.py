@@ -59,11 +59,23 @@ def require_same_volumes(
             if old is None or mount["Source"] in storage.directories:
                 continue
             old, source = unescaped(old), unescaped(successors.get(mount["Target"], ""))
+            if new.get(source) == old:
+                raise CliError(
+                    f"{old} has changed between a file and a directory, so {name} would start without the data in "
+                    f"the volume {mount['Source']}: change it back, or remove the service first"
+                )
             if source in new or source == storage.paths.absolute(old):
                 raise CliError(
                     f"{name} keeps the data of {old} in the volume {mount['Source']}, and would start without it "
                     f"on {new.get(source, source)}: write {old} again, or remove the service first"
                 )
+
+
+def mounts_client_volume(deployed: Mapping[str, Service]) -> bool:
+    """Returns whether a service mounts the volume of a ``./directory`` or a ``./file``."""
+    containers = (service["Spec"]["TaskTemplate"]["ContainerSpec"] for service in deployed.values())
+    mounts = (mount for container in containers for mount in container.get("Mounts") or ())
+    return any(SOURCE_LABEL in ((mount.get("VolumeOptions") or {}).get("Labels") or {}) for mount in mounts)
 
 
 def _updated_services(
@@ -105,7 +117,7 @@ def check_earlier(
     volume.
 
     Raises CliError if a directory would hide the data in such a volume. Yields a notice for each volume that is
-    now unused, because its directory is read-only and is sent from this machine.
+    now unused, because its directory or file is read-only and is sent from this machine.
     """
     for volume in volumes:
         labels = volume["Labels"] or {}
@@ -129,5 +141,8 @@ def check_earlier(
                     f"{directory.portable} would lack {source}, whose data is in a volume of its own: "
                     f"keep mounting {source} in some service, {remedy}"
                 )
-        if any(is_within(path, sent) or is_within(sent, path) for sent in storage.sent if is_directory(sent)):
+        sent_directories = filter(is_directory, storage.sent)
+        if path in storage.sent or any(
+            is_within(path, sent) or is_within(sent, path) for sent in sent_directories
+        ):
             yield f"{source} is no longer written to, so it is sent from this machine; its volume {ref} is unused"
