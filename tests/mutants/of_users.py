@@ -25,6 +25,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "component/manager/access/users/test_respelled_requests.py",
     ),
     safeguard(
+        "unmarked-filter-dropped",
+        "a filter's value that is marked false still limits what a prune removes",
+        "_SWITCHES",
+        '"all", ',
+        '"all", "label", ',
+        "unit/gateway/test_fields.py::test_a_value_that_is_marked_false_does_not_widen_a_prune",
+    ),
+    safeguard(
         "external-config-shown",
         "a limited user does not read a config that an admin has given to the user's service",
         "as_seen_by",
