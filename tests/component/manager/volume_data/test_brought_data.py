@@ -95,8 +95,9 @@ def test_services_keep_their_virtual_ips_although_an_earlier_service_starts_its_
     web, db, far = (world.store.view.services.find(name).endpoint.virtual_ips[0].addr for name in former)
     assert (web, db) == ("10.0.1.5/24", "10.0.1.2/24")
     assert far.startswith("10.0.1.")
+    odd = {"Spec": service("odd")["Spec"], "VirtualIPs": {"front": "::1"}}
     with pytest.raises(DaemonError, match="invalid virtual IP"):
-        world.post(f"/pyswarm/move-in/services/{SERVICE_ID}", {**service("odd"), "VirtualIPs": {"front": "::1"}})
+        world.post(f"/pyswarm/move-in/services/{SERVICE_ID}", odd)
 
 
 def test_a_replica_stays_with_its_volume_although_other_hosts_have_that_name(mover: Mover) -> None:
