@@ -95,4 +95,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "pass",
         "control/test_declared_names.py::test_a_stack_of_dockers_client_keeps_the_name_of_a_removed_service",
     ),
+    safeguard(
+        "unknown-client-leaves-its-stack",
+        "a client of unknown stack gets no name that its stack may declare",
+        "ClusterNames._is_in_several_stacks",
+        "if len(stacks) != 1 or",
+        "if True or",
+        "overlay/test_name_ranks.py::test_a_service_on_a_network_that_the_client_lacks_keeps_its_short_name",
+    ),
 )

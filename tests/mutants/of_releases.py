@@ -247,4 +247,12 @@ MUTANTS: tuple[Mutant, ...] = (
         "versions_of(service).running[:1]",
         "control/test_second_replicas.py::test_the_stable_version_gets_no_second_replica_beside_canaries",
     ),
+    safeguard(
+        "stack-scales-a-database",
+        "a stack with a second replica on a database's volume is refused before any change",
+        "TrialDeployment.put_service",
+        "require_no_further_writer(service, present)",
+        "pass",
+        "control/test_second_replicas.py::test_a_stack_is_refused_before_its_first_service_is_created",
+    ),
 )

@@ -21,8 +21,8 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
     A service also comes after the services whose ports, addresses or domains it takes over, and after the service
     whose network namespace it uses. If that makes a cycle anywhere, only the dependencies count, for all services,
     and ``releases`` frees what is needed too early.
-    Within these rules, the services on shared networks come last: until the stack's own ``db`` exists, that name
-    would lead them to another stack's. ``present`` are the stack's services by name.
+    Within these rules, the services on shared networks come last: until the stack's own ``db`` exists, a host of
+    the previous release would lead them to another stack's. ``present`` are the stack's services by name.
     """
     # Services with fixed addresses go first, before another service's task gets such an address by chance.
     by_name = {spec["Name"]: spec for spec in sorted(specs, key=lambda spec: not _fixed_addresses(spec))}
