@@ -65,6 +65,7 @@ from pyswarm.manager.control.volumes.existing import ExistingVolumes, find_exist
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
+from pyswarm.manager.monitoring.status.canaries import undo_command
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.fixed_addresses import ignored_address_warnings
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
@@ -442,7 +443,7 @@ def promote(tx: Transaction, service: Service) -> None:
     """Lets the service's update go on from its canaries, and releases what only the stable version had. Raises
     FailedPrecondition if the service has no canaries, or if they have failed.
     """
-    changed = allocate_endpoint(tx.view, promoted(service, tx.now))
+    changed = allocate_endpoint(tx.view, promoted(service, tx.now, undo_command(tx.view, service)))
     update_closed_paths(tx, service, changed)
     tx.update(changed)
 

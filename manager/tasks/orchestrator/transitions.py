@@ -24,7 +24,7 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import DOMAIN_LABEL, DOMAIN_REDIRECT_LABEL
@@ -105,9 +105,9 @@ def after_change(
     return changed
 
 
-def promoted(service: Service, at: datetime) -> Service:
+def promoted(service: Service, at: datetime, undo_command: str) -> Service:
     """Returns the service with its update going on to all replicas. Raises FailedPrecondition if the service has
-    no canaries, or if they have failed. The caller allocates the endpoint.
+    no canaries, or if they have failed, and then suggests ``undo_command``. The caller allocates the endpoint.
     """
     name = service.spec.name
     if service.canaries is None:
@@ -115,7 +115,7 @@ def promoted(service: Service, at: datetime) -> Service:
     if is_halted(service):
         raise FailedPrecondition(
             f"the update of {name} has failed, so it cannot be promoted: update the service again, or run "
-            f"{quoted_command('pyswarm service rollback', name)}"
+            f"{in_quotes(undo_command)}"
         )
     return replace(service, canaries=None, update_status=service.update_status and started(at))
 

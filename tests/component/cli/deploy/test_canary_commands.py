@@ -67,7 +67,7 @@ async def test_a_projects_rollback_skips_unpromoted_deployments_and_never_waits(
 async def test_a_failed_canary_fails_the_deployment_and_is_not_promoted(swarm: ComposeSwarm) -> None:
     assert "its update is paused" in await up(swarm, "crash", code=1)
     assert "nothing was promoted" in await swarm.compose("promote", code=1)
-    assert "pyswarm service rollback app_web" in await swarm.pyswarm("service", "promote", "app_web", code=1)
+    assert "pyswarm compose -p app rollback" in await swarm.pyswarm("service", "promote", "app_web", code=1)
     assert await advised(swarm) == ["pyswarm compose -p app rollback"]
 
 
