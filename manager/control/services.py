@@ -321,7 +321,8 @@ class ServiceChanges:
                 count = option("--update-canary", str(previous.canary_count))
                 update = quoted_command("pyswarm service update", count, name)
                 warnings.append(f"a rollback keeps the number of canaries: change it with {update}")
-            if spec == service.spec and warnings:
+            # A rollback that keeps all that the canaries have changed still ends their wait.
+            if spec == service.spec and warnings and service.canaries is None:
                 raise FailedPrecondition("; ".join(warnings))
             if spec == service.spec and has_gone_back(service):
                 raise FailedPrecondition(f"service {name} was rolled back already, and has no other previous spec")

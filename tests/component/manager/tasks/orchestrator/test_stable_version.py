@@ -208,6 +208,18 @@ async def test_a_domain_that_labels_alone_remove_closes_for_both_versions(user: 
     assert (served(user), images(user)) == (left, ["v1"] * 3)
 
 
+async def test_a_rollback_ends_the_wait_of_canaries_that_only_have_a_loopback_address(user: User) -> None:
+    await deploy(user, "v1", PORT)
+    service = user.service("web")
+    spec = replace(service.spec, endpoint_spec=EndpointSpec(ports=(LOOPBACK_PORT,)))
+    await user.actions.update("web", service.version.index, spec)
+    await user.swarm.clock.advance(20)
+    assert user.service("web").awaits_promotion
+    await end_wait(user, "rollback")
+    assert (user.status("web")[0], user.service("web").canaries) == ("rollback_completed", None)
+    assert [task.ports for task in user.wanted("web")] == [(LOOPBACK_PORT,)] * 3
+
+
 @pytest.mark.parametrize("is_removed", [True, False], ids=["last domain", "first domain"])
 async def test_a_canary_that_a_domain_moves_to_another_network_is_updated_again(
     user: User, is_removed: bool
