@@ -14,6 +14,7 @@ healthy. Pure.
 from datetime import datetime
 
 from pyswarm.common.services.meaning import means_same
+from pyswarm.common.services.published_ports import ports_of
 from pyswarm.common.services.readiness import are_filled
 from pyswarm.common.services.replicas import ServiceReplica, replicas_of
 from pyswarm.common.services.service_versions import versions_of
@@ -83,12 +84,13 @@ def was_undone(service: Service, since: datetime) -> bool:
 
 
 def _has_spec(view: View, service: Service, spec: ServiceSpec) -> bool:
-    """Returns whether the service has an equivalent task template and the same image content as ``spec``, a
-    service spec from the history of its Compose project.
+    """Returns whether the service has an equivalent task template, and the same image content and ports as
+    ``spec``, a service spec from the history of its Compose project.
     """
     present = as_recorded(view, service.spec)
     is_same_build = present.pyswarm.image_key == spec.pyswarm.image_key
-    return is_same_build and means_same(present.task_template, spec.task_template)
+    has_same_ports = set(ports_of(present)) == set(ports_of(spec))
+    return is_same_build and has_same_ports and means_same(present.task_template, spec.task_template)
 
 
 def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool:
