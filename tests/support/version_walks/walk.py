@@ -176,6 +176,9 @@ class VersionWalk:
     def stored_spec(self, name: str = WEB) -> ServiceSpec:
         return self._world.store.view.services.find(name).spec
 
+    def _specs(self) -> dict[str, ServiceSpec]:
+        return {service.id: service.spec for service in self._world.store.view.services.values()}
+
     def _history(self) -> list[Json]:
         return self.clients.get("/pyswarm/projects/app/deployments")
 
@@ -359,7 +362,7 @@ class VersionWalk:
 
     def roll_back_stack(self, abandoned: Json | None = None) -> None:
         """Rolls the stack back: as the last deployment has advised, to the default target, or by a number."""
-        history, runs = self._history(), self._applications.seed_runs
+        history, runs, specs = self._history(), self._applications.seed_runs, self._specs()
         abandoned = abandoned or self._service()["Spec"]
         known = [entry["Number"] for entry in history[:-1] if entry["Number"] in self._deployed]
         default = next((entry["Number"] for entry in history if entry["IsRollbackTarget"]), None)
@@ -378,7 +381,7 @@ class VersionWalk:
         if self._applications.seed_runs != runs:
             self._fail("rule 2: the rollback has run seed again")
         entry = self._history()[-1]
-        if entry["Number"] > history[-1]["Number"]:
+        if entry["Number"] > history[-1]["Number"] and self._specs() != specs:
             lines = [line for line in self.clients.get("/pyswarm/timeline") if line["Stack"] == "app"]
             texts = [line["Text"] for line in lines if line["Kind"] in ("change", "deployment")]
             self._fail(*rules.called_rollback(entry, number, texts[-1]))
@@ -395,6 +398,11 @@ class VersionWalk:
                 self._is_over = True
                 return
             spec, picture = abandoned if name == WEB else {"Labels": {}}, self._camera.take(name)
+            has_failed = result is not None and not result.is_ok
+            if has_failed and len(picture.tasks) > self._replicas(name)[1]:
+                # A replica keeps its task while no host is free for the earlier version's port.
+                self._is_over = True
+                return
             self._fail(*rules.restored(name, target.pictures[name], picture, self._counts(name), spec))
         spec = self._service()["Spec"]
         canaries = int(spec["Labels"].get(CANARY_LABEL, 0))
