@@ -234,7 +234,9 @@ class ErrorCause(_ReportedCause):
     NO_ANSWER = "no-answer"
     #: A backup needs a pause of containers, and none is allowed.
     NO_PAUSE = "no-pause"
-    #: An automatic backup cannot take a volume, because its data needs a large backup.
+    #: A backup needs a longer pause of containers than is allowed.
+    SHORT_PAUSE = "short-pause"
+    #: An automatic backup cannot take a volume, because its data needs a large backup or too large a copy.
     TOO_LARGE = "too-large"
     #: A file of a backup repository is corrupt or missing.
     DAMAGE = "damage"

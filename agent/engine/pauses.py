@@ -90,7 +90,8 @@ class EnginePauses:
             "" if any(map(is_path, volumes)) else ", or give the volume a size, which makes pauses unnecessary"
         )
         too_long = PauseTooShort(
-            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; allow a longer one{size_hint}"
+            f"the copy needs a longer pause than {go_duration(int(max_s * 10**9))}; allow a longer one{size_hint}",
+            ErrorCause.SHORT_PAUSE,
         )
         names = abridged(sorted(volumes))
         async with self._one_at_a_time:

@@ -76,8 +76,7 @@ def deploy_project(
         plan = planner.plan()
     backup_ids: tuple[str, ...] = ()
     if backup is not None:
-        may_change_data = planner.may_change_data(plan, renames)
-        backup_ids = backup.take(plan, may_change_data=may_change_data, has_renames=bool(renames))
+        backup_ids = backup.take(plan, planner.data_risk(plan, renames), has_renames=bool(renames))
     if renames:
         keep_images(client, project.name, plan.before.services.values())
         apply_renames(client, renames, plan.before)

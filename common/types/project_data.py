@@ -72,6 +72,16 @@ class Part(Object, frozen=True):
     reason: str = ""
     #: Whether the reason is that the volume has too much data for an automatic backup.
     is_too_large: bool = False
+    #: Whether such a volume's schedule backs it up in the background. Otherwise it gets no backups.
+    is_left_to_schedule: bool = False
+    #: Whether the reason is that the default schedule has found the volume too busy for any backup.
+    is_too_busy: bool = False
+    #: Whether the reason is that the volume's size is not known yet.
+    is_unmeasured: bool = False
+    #: For a backup: whether the volume has a schedule of its own, and not the swarm's default schedule.
+    has_own_schedule: bool = False
+    #: For a backup: the ID of the operation that backs the volume up. The previous release leaves it empty.
+    operation_id: str = ""
     #: The copy with unsent data that the volume gets, with its host.
     unsent: str = ""
     #: The recorded paths that lie in that unsent data, and must not be deleted with it.

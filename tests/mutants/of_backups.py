@@ -9,6 +9,7 @@ _DECISIONS = "unit/manager/volume_data/backups/test_decisions.py"
 _CLOCKS = "component/manager/volume_data/backups/test_wrong_clocks.py"
 _INCREMENTAL = "integration/test_incremental_backups.py"
 _LARGE = "component/manager/volume_data/backups/test_large_data.py"
+_NEW_IMAGES = "component/manager/volume_data/test_new_images.py"
 _PROJECT = "component/manager/volume_data/test_project_data.py"
 _ROOM = "component/manager/volume_data/backups/test_room.py"
 
@@ -25,7 +26,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "job-after-failed-backup",
         "a deployment that may change data stops if its backup fails",
         "DeploymentBackup.take",
-        "self._is_required or may_change_data",
+        "self._is_required or risk.may_change_data",
         "self._is_required",
         f"{_PROJECT}::test_no_job_runs_if_the_backup_of_one_volume_fails",
     ),
@@ -43,7 +44,31 @@ MUTANTS: tuple[Mutant, ...] = (
         "_has_database_data",
         " or of_source(volumes, mount.source)",
         "",
-        f"{_PROJECT}::test_a_failed_backup_stops_a_new_database_image_but_no_rollback",
+        "unit/cli/deploy/test_data_changes.py::test_a_job_and_a_new_image_of_a_database_may_change_data",
+    ),
+    safeguard(
+        "new-image-after-failed-backup",
+        "a service gets no new image after a failed backup of the data that it writes",
+        "DeploymentBackup.take",
+        "if must_succeed or is_guarded:",
+        "if must_succeed:",
+        f"{_NEW_IMAGES}::test_a_failed_backup_stops_a_new_image_but_no_rollback",
+    ),
+    safeguard(
+        "new-image-after-incomplete-backup",
+        "a service gets no new image if the backup leaves out the data that it writes",
+        "DeploymentBackup._complete",
+        "self._require_guarded(answer)",
+        "pass",
+        f"{_NEW_IMAGES}::test_a_new_image_waits_for_the_host_of_its_data",
+    ),
+    safeguard(
+        "manual-backup-cancels-that-of-deployment",
+        "a manual backup waits for the backup of a deployment",
+        "_wait_for_deployment",
+        'WaitForChange("the backup of a deployment")',
+        "None",
+        f"{_NEW_IMAGES}::test_a_manual_backup_waits_for_that_of_a_deployment",
     ),
     safeguard(
         "unmeasured-data-backed-up",

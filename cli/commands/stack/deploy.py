@@ -73,9 +73,9 @@ def deploy(
 
 def _back_up(client: Client, backup: DeploymentBackup, plan: ProjectPlan) -> tuple[str, ...]:
     """Backs up the stack's data if the plan calls for that, and returns the IDs of the backups."""
-    from pyswarm.cli.deploy.planning.data_changes import may_change_data
+    from pyswarm.cli.deploy.planning.data_changes import data_risk
     from pyswarm.cli.deploy.storage.placement.gather import complete_volumes
 
     changed = plan.changed_services({})
     volumes = complete_volumes(client) if any(service.has_new_image for service in changed) else []
-    return backup.take(plan, may_change_data=may_change_data(changed, volumes), has_renames=False)
+    return backup.take(plan, data_risk(changed, volumes), has_renames=False)

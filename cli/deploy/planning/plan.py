@@ -18,7 +18,7 @@ from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.current.sidecars import owners
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents
-from pyswarm.cli.deploy.planning.data_changes import ChangedService, may_change_data, runs_once
+from pyswarm.cli.deploy.planning.data_changes import ChangedService, DataRisk, data_risk, runs_once
 from pyswarm.cli.deploy.planning.databases import (
     replaced_databases,
     require_known_end,
@@ -335,10 +335,10 @@ class Planner:
             require_no_orphan_on_data(plan.before, staying, self._starting_specs(plan), self._choices.data)
         require_known_end(plan.before, self.replaced_databases(plan))
 
-    def may_change_data(self, plan: ProjectPlan, renames: Iterable[Rename]) -> bool:
-        """Returns whether the plan may change data, by the rules of ``data_changes.py``."""
+    def data_risk(self, plan: ProjectPlan, renames: Iterable[Rename]) -> DataRisk:
+        """Returns what the plan may do to data, by the rules of ``data_changes.py``."""
         former_names = {rename.new: rename.old for rename in renames}
-        return may_change_data(plan.changed_services(former_names), self._volumes)
+        return data_risk(plan.changed_services(former_names), self._volumes)
 
     def replaced_databases(self, plan: ProjectPlan) -> list[str]:
         """Returns the names of the services that the plan removes, and on whose data it starts a database."""

@@ -109,8 +109,8 @@ def begin(
 
     Raises FailedPrecondition if another operation uses one of the volumes in ``spec``. With ``preempt``, that
     operation fails instead. A preemptible operation, such as a backup by the swarm's default schedule, gives
-    way unless it is of ``beside_kind``, and a drill gives way to a failover or a restore. Raises LimitReached if
-    ``MAX_RUNNING`` operations are unfinished.
+    way unless it is of ``beside_kind``, and a drill gives way to a failover or a restore. The backup before a
+    deployment gives way to no other backup. Raises LimitReached if ``MAX_RUNNING`` operations are unfinished.
     """
     if is_recovery(spec):
         interrupt_drills(tx, "a failover or a restore")
@@ -120,7 +120,7 @@ def begin(
             tx.update(replace(failed, spec=replace(other.spec, volumes=())))
         require_idle(tx.view, volume_id)
         for other in preemptible_on(tx.view, volume_id):
-            if other.spec.kind == beside_kind:
+            if other.spec.kind == beside_kind or (other.spec.is_for_deployment and other.spec.kind == spec.kind):
                 continue
             ending = other if other.is_committed else aborted(other, "")
             tx.update(replace(ending, spec=replace(other.spec, volumes=())))

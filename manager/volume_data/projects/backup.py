@@ -57,7 +57,11 @@ class _Omission(NamedTuple):
     """Why a backup leaves out a volume, as a phrase for the user. The phrase is empty if the volume is taken."""
 
     reason: str = ""
+    # These are as in ``Part``.
     is_too_large: bool = False
+    is_left_to_schedule: bool = False
+    is_too_busy: bool = False
+    is_unmeasured: bool = False
 
 
 class _Candidate(NamedTuple):
@@ -98,26 +102,33 @@ def begin(
     }
     skipped_ids = frozenset() if request.waits_for_sizes else measurements.slow
     if awaited := _awaited(view, candidates, omissions, skipped_ids):
-        parts = [data.with_newest_backup(view, candidate.volume) for candidate in candidates]
-        return ProjectData(parts=tuple(parts), waits_for=awaited)
-    parts, ready = [], []
+        covered = tuple(data.with_newest_backup(view, candidate.volume) for candidate in candidates)
+        return ProjectData(parts=covered, waits_for=awaited)
+    parts, ready = {}, []
     for candidate in candidates:
-        reason, is_too_large = omissions[candidate.volume.id] or _Omission(_NOT_MEASURED)
-        if not reason and (op := steps.running_on(view, candidate.volume.id)) is not None:
-            reason = f"the {with_display_names(view, steps.title(op))} is in progress"
-        parts.append(replace(data.with_newest_backup(view, candidate.volume, reason), is_too_large=is_too_large))
-        if not reason:
+        omission = omissions[candidate.volume.id] or _Omission(_NOT_MEASURED, is_unmeasured=True)
+        if not omission.reason and (op := steps.running_on(view, candidate.volume.id)) is not None:
+            omission = _Omission(f"the {with_display_names(view, steps.title(op))} is in progress")
+        parts[candidate.volume.id] = replace(
+            data.with_newest_backup(view, candidate.volume),
+            has_own_schedule=bool(candidate.volume.settings.backup_every_s),
+            **omission._asdict(),
+        )
+        if not omission.reason:
             ready.append(candidate)
     about = OperationSpec(labels={STACK_LABEL: project}, is_for_deployment=request.is_for_deployment)
     operations = []
     for together in _sets_of(view, ready, request):
         members = [_member(view, candidate, request, measurements) for candidate in together]
         max_pause_s = _scheduled_pause_s(view, members) if request.is_for_deployment else request.max_pause_s
-        operations.append(create.begin_for_project(tx, members, max_pause_s, request.store, about).id)
+        op = create.begin_for_project(tx, members, max_pause_s, request.store, about)
+        operations.append(op.id)
+        for volume_id in op.spec.volumes:
+            parts[volume_id] = replace(parts[volume_id], operation_id=op.id)
     covered_ids = {candidate.volume.id for candidate in candidates}
     return ProjectData(
-        parts=tuple(part for part in parts if not part.reason),
-        left_out=tuple(part for part in parts if part.reason),
+        parts=tuple(part for part in parts.values() if not part.reason),
+        left_out=tuple(part for part in parts.values() if part.reason),
         unscheduled=tuple(data.in_words(view, volume) for volume in volumes if volume.id not in covered_ids),
         operations=tuple(operations),
         warnings=tuple(_split_warnings(view, [candidate.volume for candidate in ready])),
@@ -160,12 +171,14 @@ def _stored_obstacle(view: View, candidate: _Candidate) -> _Omission:
     if candidate.is_default and (obstacle := large.stored_obstacle(view, volume)) is not None:
         return _Omission(large.reason(view, obstacle), is_too_large=True)
     if volume.pending_large is not None and defaults.interval_s(view, volume, candidate.backups):
-        return _Omission(_left_to_schedule(view), is_too_large=True)
-    return _Omission(_OBSTACLES.get(defaults.obstacle_of(volume), "") if candidate.is_default else "")
+        return _left_to_schedule(view)
+    found = defaults.obstacle_of(volume) if candidate.is_default else Obstacle.NONE
+    return _Omission(_OBSTACLES.get(found, ""), is_too_busy=found is Obstacle.BUSY)
 
 
-def _left_to_schedule(view: View) -> str:
-    return f"it is larger than {large.threshold_text(view)}, so its schedule backs it up in the background"
+def _left_to_schedule(view: View) -> _Omission:
+    reason = f"it is larger than {large.threshold_text(view)}, so its schedule backs it up in the background"
+    return _Omission(reason, is_too_large=True, is_left_to_schedule=True)
 
 
 def _needs_survey(view: View, candidate: _Candidate) -> bool:
@@ -206,8 +219,7 @@ def _why_left_out(
         return None
     if large.is_large(view, size_bytes):
         is_measured = volume.id in measurements.sizes_bytes
-        reason = _why_large_is_left_out(view, candidate, size_bytes, is_measured=is_measured)
-        return _Omission(reason, is_too_large=bool(reason))
+        return _why_large_is_left_out(view, candidate, size_bytes, is_measured=is_measured)
     if volume.settings.backup_every_s:
         return _Omission()
     previous = max(candidate.backups, key=lambda backup: backup.made_at, default=None)
@@ -215,19 +227,20 @@ def _why_left_out(
     return _Omission(_OBSTACLES.get(obstacle, ""))
 
 
-def _why_large_is_left_out(view: View, candidate: _Candidate, size_bytes: int, *, is_measured: bool) -> str:
-    """Returns why an automatic backup of a project leaves out a volume with large data, or an empty text if it
+def _why_large_is_left_out(view: View, candidate: _Candidate, size_bytes: int, *, is_measured: bool) -> _Omission:
+    """Returns why an automatic backup of a project leaves out a volume with large data. The reason is empty if it
     takes the volume's changes. Without ``is_measured``, the size is that of its latest backup.
     """
     volume = candidate.volume
     if not candidate.is_default and not volume.settings.backup_every_s:
-        return f"it is larger than the {large.threshold_text(view)} of automatic backups"
+        reason = f"it is larger than the {large.threshold_text(view)} of automatic backups"
+        return _Omission(reason, is_too_large=True)
     if candidate.is_default:
         if (obstacle := large.obstacle(view, volume, PendingLargeData(size_bytes=size_bytes))) is not None:
-            return large.reason(view, obstacle)
+            return _Omission(large.reason(view, obstacle), is_too_large=True)
         if not is_measured:
             return _left_to_schedule(view)
-    return _left_to_schedule(view) if large.needs_large_backup(view, volume, size_bytes) else ""
+    return _left_to_schedule(view) if large.needs_large_backup(view, volume, size_bytes) else _Omission()
 
 
 def _awaited(

@@ -324,6 +324,7 @@ class World:
             # These modules compare the leader's times with the client's clock.
             mock.patch.object(watch, "datetime", client_clock),
             mock.patch("pyswarm.cli.deploy.current.snapshot.datetime", client_clock),
+            mock.patch("pyswarm.cli.deploy.project_data.capture.datetime", client_clock),
             mock.patch("pyswarm.cli.deploy.project_data.requests.datetime", client_clock),
             mock.patch("pyswarm.cli.deploy.project_data.restore.datetime", client_clock),
             mock.patch("pyswarm.cli.commands.backup.recover.datetime", client_clock),

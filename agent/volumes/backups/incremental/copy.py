@@ -20,6 +20,7 @@ from pyswarm.agent.volumes.backups.incremental.tree import Source
 from pyswarm.agent.volumes.backups.repository import IncompleteSnapshot, Progress, VolumeRepository, yielding
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import both
 from pyswarm.common.runtime.log import get_logger
@@ -276,7 +277,8 @@ class IncrementalCopy:
         return FailedPrecondition(
             f"the files that keep changing in volume {self._name} exceed the "
             f"{human_bytes(self._options.max_size_bytes)} that an automatic backup copies: "
-            "to back it up, give it a schedule of its own"
+            "to back it up, give it a schedule of its own",
+            ErrorCause.TOO_LARGE,
         )
 
     async def _step(self, step: Callable[Concatenate[Workspace, P], T], /, *args: P.args, **_: P.kwargs) -> T:

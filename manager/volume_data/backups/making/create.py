@@ -1,6 +1,6 @@
 """The operation that backs up a volume, or several volumes at one moment (a *set*). Pure.
 
-1. It chooses a restic repository for each volume.
+1. It waits for a deployment's backup of its volumes, and chooses a restic repository for each volume.
 2. Only for the backups of a Compose project, the node captures the volumes (takes a local snapshot or temporary
    copy of each) in a step of its own, so that a deployment need not wait for the rest.
 3. The node writes the data to the repositories, and the managers store a ``Backup`` object for each new backup.
@@ -257,9 +257,8 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
     """
     data = steps.data_of(op, _Data)
     if op.stage is Stage.CHOOSING_STORE:
-        return records.wait_for_pruning(view, op) or Run(
-            (), lambda tx, _results: _with_repositories(tx.view, op, data)
-        )
+        wait = _wait_for_deployment(view, op) or records.wait_for_pruning(view, op)
+        return wait or Run((), lambda tx, _results: _with_repositories(tx.view, op, data))
     if op.is_committed:
         return WaitForChange("the backup store")  # the catalog ends the operation
 
@@ -311,6 +310,16 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
     cleans up the restic repository.
     """
     return ()
+
+
+def _wait_for_deployment(view: View, op: Operation) -> WaitForChange | None:
+    """Returns a wait while the backup before a deployment, which a rollback needs, uses one of the operation's
+    volumes.
+    """
+    others = (other for volume_id in op.spec.volumes for other in steps.preemptible_on(view, volume_id))
+    if not op.spec.is_for_deployment and any(other.spec.is_for_deployment for other in others):
+        return WaitForChange("the backup of a deployment")
+    return None
 
 
 def _with_repositories(view: View, op: Operation, data: _Data) -> Operation:
@@ -380,7 +389,8 @@ def _after_capture(tx: Transaction, op: Operation, data: _Data, result: BackupSe
     operation.
     """
     if result.errors:
-        too_large = dict.fromkeys(_leave_to_large_backups(tx, data, result), (ErrorCause.TOO_LARGE,))
+        _leave_to_large_backups(tx, data, result)
+        too_large = dict.fromkeys(result.outgrown, (ErrorCause.TOO_LARGE,))
         return _failed_for(op, replace(data, noted_causes=result.noted_causes | too_large), result.errors)
     ids = []
     for member in data.members:

@@ -118,14 +118,23 @@ def test_a_library_is_backed_up_beside_its_database_and_then_with_it(site: Site)
     assert "overdue" not in status
     assert "GB of 100GB" in site.run("operation ls")
     began_s = site.world.loop.time()
-    assert "its schedule backs it up in the background" in site.up(image="newer")
+    with pytest.raises(AssertionError, match=r"nothing was deployed.*in the background.*has no backup"):
+        site.up(image="newer")
     assert site.world.loop.time() - began_s < 60
     site.world.wait(LARGE_S - 2 * INTERVAL_S)
     assert sets.is_one_set([site.backups(DATABASE)[-1], site.backups(LIBRARY)[-1]])
     assert len([op for op in site.large_operations() if op.spec.kind == records.BACKUP]) == 1
     site.write(LIBRARY)
-    assert "WARNING" not in site.up()
+    assert "WARNING" not in site.up(image="newer")
     assert site.backups(LIBRARY)[-1].is_for_deployment
+
+
+def test_a_backup_of_the_last_day_is_enough_for_a_new_image_during_a_large_backup(site: Site) -> None:
+    site.up()
+    site.world.wait(SOON_S)
+    site.fill()
+    site.world.wait(2 * INTERVAL_S)
+    assert re.search(rf"in the background; the newest backup of \S+{LIBRARY} .* minutes ago", site.up("newer"))
 
 
 def test_a_large_import_keeps_no_backup_of_the_database_from_a_failover(site: Site) -> None:
