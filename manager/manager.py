@@ -415,6 +415,7 @@ class Manager:
             surveys=parts.surveys,
             has_replayed=lambda: raft.has_replayed,
         )
+        parts.operations.do_leader_work = self._control.rollbacks.carry_through
         self._control.add_to(server)
         SynchronousServicer(parts.synchronous).add_to(server)
         dispatcher = DispatcherServicer(parts.dispatcher, parts.etcd.installed)

@@ -27,6 +27,10 @@ class _Declaration(Object, frozen=True):
     names: tuple[str, ...] = ()
 
 
+class _DataRollback(Object, frozen=True):
+    backups: tuple[str, ...] = ()
+
+
 class _LockRelease(Object, frozen=True):
     shown_notices: tuple[str, ...] = ()
 
@@ -134,6 +138,15 @@ async def roll_back(request: web.Request) -> web.Response:
     return json_response({"Warnings": [*reply.warnings]})
 
 
+async def roll_back_data(request: web.Request) -> web.Response:
+    """Begins the operations that restore the body's ``Backups`` and then roll the project back, and returns their
+    IDs.
+    """
+    asked = _rollback(request)
+    asked.backups.extend(convert(decode_json(await request.read()), _DataRollback, "rollback").backups)
+    return json_response(await (await request.app[BACKEND].control()).fetch(calls.ROLLBACK_DATA, asked))
+
+
 ROUTES = (
     Route("POST", "/pyswarm/projects/{name}/lock", lock, "operator"),
     Route("DELETE", "/pyswarm/projects/{name}/lock", unlock, "operator"),
@@ -144,4 +157,5 @@ ROUTES = (
     Route("POST", "/pyswarm/projects/{name}/names", declare, "operator"),
     Route("GET", "/pyswarm/projects/{name}/rollback", plan, "operator"),
     Route("POST", "/pyswarm/projects/{name}/rollback", roll_back, "operator"),
+    Route("POST", "/pyswarm/projects/{name}/rollback/data", roll_back_data, "operator"),
 )

@@ -60,11 +60,15 @@ class ServiceLifecycle(ControlHandlers):
         """Starts a stopped service, so that the leader gives a task to each replica that has none. A job service
         continues its current run, or waits for its schedule. Returns warnings about volumes that start empty.
         """
-        present = _own_service(self._store.view, request.ref)
+        return pb.WarningsReply(warnings=await self.start_service(request.ref))
+
+    async def start_service(self, ref: str) -> list[str]:
+        """Does what ``start`` does, and returns the warnings."""
+        present = _own_service(self._store.view, ref)
         warnings = await empty_start_warnings(self._store.view, self._queries, self._clock, present.spec, present)
 
         def build(tx: Transaction) -> Service:
-            service = _own_service(tx.view, request.ref)
+            service = _own_service(tx.view, ref)
             if (changed := started(resumed(service, tx.now), tx.view.services.by_name)) is not service:
                 tx.update(changed)
             return changed
@@ -72,7 +76,7 @@ class ServiceLifecycle(ControlHandlers):
         service = await self._store.update(build, reason="service start")
         steps = restart_steps(service, self._store.view.tasks.by_service(service.id))
         await commit_steps(self._store, steps, "service start")
-        return pb.WarningsReply(warnings=warnings)
+        return warnings
 
     @handles(calls.PROMOTE_SERVICE)
     async def promote(self, request: pb.PromoteServiceRequest, _context: HandlerContext) -> pb.Empty:

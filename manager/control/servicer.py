@@ -144,6 +144,10 @@ class ControlServicer:
         registries = RegistryControl(shared)
         locks, check = ProjectLocks(shared), StackCheck(shared, mounted)
         self._stack_check = check
+        project_data = ProjectDataControl(shared, surveys, stores_read)
+        self.rollbacks = ProjectRollback(
+            shared, locks=locks, check=check, copies=image_copies, auditor=self.auditor, data=project_data
+        )
         controls = (
             backup_stores,
             check,
@@ -154,7 +158,7 @@ class ControlServicer:
             volume_copies,
             volumes,
             Baselines(shared),
-            ProjectDataControl(shared, surveys, stores_read),
+            project_data,
             ClusterControl(shared, CAChanges(identity, clock)),
             DrillControl(shared, usage),
             EngineReach(shared, engines, self._leader, identity.node_id),
@@ -173,7 +177,7 @@ class ControlServicer:
             NotifyControl(shared, identity.node_id),
             OperationControl(shared, volumes, progress),
             ProjectHistory(shared, locks, image_copies),
-            ProjectRollback(shared, locks=locks, check=check, copies=image_copies, auditor=self.auditor),
+            self.rollbacks,
             Reads(shared, nodes, self._trail, users, registries),
             RebalanceControl(shared),
             RecoveryControl(shared, nodes, status.losses, stores_read),

@@ -13,12 +13,14 @@ from pyswarm.manager.volume_data.drills import operation as drill
 from pyswarm.manager.volume_data.operations import conversion, failover, growth, move, standby_change, sync
 from pyswarm.manager.volume_data.operations.steps import DRAIN, DRILL, REHEARSAL, Kind
 from pyswarm.manager.volume_data.projects import restore as project_restore
+from pyswarm.manager.volume_data.projects import rollback
 from pyswarm.manager.volume_data.recovery import node_failover
 
 KINDS: dict[str, Kind] = {
     failover.KIND: failover,
     node_failover.KIND: node_failover,
     project_restore.KIND: project_restore,
+    rollback.KIND: rollback,
     DRAIN: drain,
     DRILL: drill,
     REHEARSAL: drill,

@@ -319,6 +319,9 @@ PLAN_ROLLBACK = ObjectCall(
 ROLLBACK_PROJECT = Call(
     "RollbackProject", pb.RollbackRequest, pb.WarningsReply, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S
 )
+ROLLBACK_DATA = ObjectCall(
+    "RollbackData", pb.RollbackRequest, IDEMPOTENT, "operator", _PROJECT_TIMEOUT_S, returns=ProjectData
+)
 CREATE_USER = ObjectCall("CreateUser", pb.UserRequest, WRITE, "admin", returns=UserCertificate)
 UPDATE_USER = ObjectCall("UpdateUser", pb.UserRequest, WRITE, "admin", returns=UserCertificate)
 REMOVE_USER = Call("RemoveUser", pb.RemoveRequest, pb.Empty, WRITE, "admin")

@@ -569,18 +569,20 @@ class DeclareNamesRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RollbackRequest(_message.Message):
-    __slots__ = ("name", "token", "number", "with_data", "prune")
+    __slots__ = ("name", "token", "number", "with_data", "prune", "backups")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     WITH_DATA_FIELD_NUMBER: _ClassVar[int]
     PRUNE_FIELD_NUMBER: _ClassVar[int]
+    BACKUPS_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: str
     number: int
     with_data: bool
     prune: bool
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., number: _Optional[int] = ..., with_data: _Optional[bool] = ..., prune: _Optional[bool] = ...) -> None: ...
+    backups: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., number: _Optional[int] = ..., with_data: _Optional[bool] = ..., prune: _Optional[bool] = ..., backups: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class BaselineRequest(_message.Message):
     __slots__ = ("name", "version", "content")

@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 HISTORY = "volume_data/test_stack_history.py"
+_DATA_ROLLBACKS = "volume_data/test_data_rollbacks.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -12,6 +13,30 @@ MUTANTS: tuple[Mutant, ...] = (
         "ended_in(tx.view, previous)",
         "()",
         f"{HISTORY}::test_a_rollback_does_not_run_a_service_that_was_meant_to_end",
+    ),
+    safeguard(
+        "rollback-without-its-user",
+        "the leader finishes a rollback with the rights of the user who has begun it",
+        "ProjectRollback.carry_through",
+        "ORIGIN.set(confirmed.origin)",
+        'ORIGIN.set(Origin("leader"))',
+        f"{_DATA_ROLLBACKS}::test_the_leader_acts_with_the_present_rights_of_the_user",
+    ),
+    safeguard(
+        "deployment-during-rollback",
+        "a rollback keeps the project's lock after its client has ended",
+        "ProjectLocks.held",
+        "rollback.under_way(self._store.view, project)",
+        "None",
+        f"{_DATA_ROLLBACKS}::test_a_deployment_waits_for_the_rollback",
+    ),
+    safeguard(
+        "repeated-rollback-restores-again",
+        "the repetition of an interrupted rollback keeps what was written since",
+        "attempts",
+        " and not is_unseen",
+        "",
+        f"{_DATA_ROLLBACKS}::test_the_leader_finishes_the_rollback_of_a_killed_client",
     ),
     safeguard(
         "migration-without-backup",

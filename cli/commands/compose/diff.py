@@ -40,7 +40,6 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
         warnings.append(str(exc))
     warn(None, [escaped(warning) for warning in warnings])
     lines = [f"~ image {build.image}: build, and update its services if it differs" for build in builds]
-    lines += plan_lines(plan)
-    lines += (f"~ service {name}: start" for name in to_start(plan, translation, choices))
+    lines += plan_lines(plan, to_start(plan, translation, choices))
     unchanged = unchanged_line(project, translation, choices, plan, builds=not options["no_build"])
     show_diff(lines, unchanged, exit_code=exit_code)

@@ -98,12 +98,11 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     if dry_run:
         _show(client, project, number or 0, with_data=data, waits=False)
         return
-    from pyswarm.cli.deploy.applying.stopping import stop_databases
     from pyswarm.cli.deploy.current.snapshot import poll_snapshot
-    from pyswarm.cli.deploy.history.rollback import apply, remove_added
+    from pyswarm.cli.deploy.history.rollback import remove_added
     from pyswarm.cli.deploy.move_in.guard import require_no_compose
     from pyswarm.cli.deploy.planning.databases import replaced_by_rollback, require_known_end
-    from pyswarm.cli.deploy.project_data import restore
+    from pyswarm.cli.deploy.project_data.rollback import roll_back
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     with project_lock(client, project, f"{typed_group()} rollback") as lock:
@@ -118,16 +117,11 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         recorder, change = Recorder(client, lock), f"rollback to {plan.number}{' with data' if data else ''}"
         recorder.begin({"Commit": plan.commit, "Changes": [change], "RollbackTo": plan.number, "WithData": data})
         with recorder.applying():
-            if restoring is not None:
-                again = project_command(project, "rollback", option("--data"), str(plan.number))
-                note(f"If this command is interrupted, the {noun} may stay stopped until you run: {again}")
-                restore.run(client, restoring, stay_stopped=True)
-            stop_databases(client, project, databases, replaced=databases)
-            before = poll_snapshot(client, project)
-            apply(client, lock, plan, with_data=data)
+            before, is_pruned = roll_back(client, lock, plan, restoring, databases, with_data=data)
         with recorder.waiting():
             wait_until_up(client, project, list(plan.running), before, is_changed=True)
-            remove_added(client, lock, plan)
+            if not is_pruned:
+                remove_added(client, lock, plan)
     conclude(f"{noun.capitalize()} {project} is back at deployment {plan.number}")
 
 

@@ -37,4 +37,5 @@ def diff(client: Client, exit_code: bool, stack: str, **options: Any) -> None:
             note(f"{name} is unchanged, but a deployment runs this job again")
     limits = ["see the warnings"] if plan.warnings else []
     unchanged = nothing_to_do(stack, plan.before, plan.before.services, limits, noun="stack")
-    show_diff(list(plan_lines(plan._replace(services=changes))), unchanged, exit_code=exit_code)
+    started = [name for name in planner.stopped_names(plan) if name not in changes]
+    show_diff(list(plan_lines(plan._replace(services=changes), started)), unchanged, exit_code=exit_code)

@@ -41,7 +41,7 @@ _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] 
     # These only ask.
     (f"POST /pyswarm/(stacks/{_NAME}|volumes/{_NAME}/compare)", _harmless_twice),
     # The leader knows a repetition by the lock's token, or does only what is left to do.
-    (f"POST /pyswarm/projects/{_NAME}/(lock|deployments|deployments/finish|rollback)", _harmless_twice),
+    (f"POST /pyswarm/projects/{_NAME}/(lock|deployments|deployments/finish|rollback(/data)?)", _harmless_twice),
     (f"POST /pyswarm/(services/{_NAME}/(start|stop|pull)|operations/{_NAME}/cancel)", _harmless_twice),
     (f"POST /pyswarm/(volumes/paths|volumes/{_NAME}/adopt|images/push|images/copies)", _harmless_twice),
     (f"POST {_ENGINE}/(containers/{_NAME}/(start|stop|update)|images/.+/tag)", _harmless_twice),

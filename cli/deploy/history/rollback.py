@@ -65,12 +65,17 @@ def _differences(step: ServiceStep) -> list[Difference]:
     return [] if step.present is None else differences(shown(step.present), shown(step.wanted), {})
 
 
+def announce(plan: RollbackPlan) -> None:
+    """Prints a line for each service that a rollback removes first, creates or updates."""
+    emit_lines(f"Removing service {name}" for name in plan.removed_first)
+    emit_lines(f"{'Creating' if s.is_created else 'Updating'} service {s.wanted.name}" for s in plan.services)
+
+
 def apply(client: Client, lock: HeldProjectLock, plan: RollbackPlan, *, with_data: bool) -> None:
     """Has the leader roll the project back as in ``plan``, which gives the services the specs that they had in an
     earlier deployment. Then starts the stopped services that the plan lists as running. Does not wait for tasks.
     """
-    emit_lines(f"Removing service {name}" for name in plan.removed_first)
-    emit_lines(f"{'Creating' if s.is_created else 'Updating'} service {s.wanted.name}" for s in plan.services)
+    announce(plan)
     _send(client, lock, number=str(plan.number), data=str(int(with_data)))
     now = take_snapshot(client, lock.project)
     start_services(client, now, [n for n in plan.running if n in now.services and is_stopped(now.services[n])])

@@ -1,6 +1,6 @@
 """Shows a plan, for ``compose diff`` and ``stack diff``."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from pyswarm.cli.deploy.planning.plan import ProjectPlan
 from pyswarm.cli.deploy.planning.spec_diff import difference_line
@@ -15,9 +15,9 @@ def show_diff(lines: list[str], unchanged: str, *, exit_code: bool) -> None:
         raise ReportedError
 
 
-def plan_lines(plan: ProjectPlan) -> Iterator[str]:
+def plan_lines(plan: ProjectPlan, started: Iterable[str]) -> Iterator[str]:
     """Yields the lines that show what a deployment would do: ``+`` for what is created, ``~`` for what changes,
-    and ``-`` for what is removed.
+    and ``-`` for what is removed. ``started`` are the stopped services that it would start without a change.
     """
     steps = plan.steps
     yield from (
@@ -40,3 +40,4 @@ def plan_lines(plan: ProjectPlan) -> Iterator[str]:
         yield f"{'+' if change.action == 'create' else '~'} service {name}{note}"
         yield from map(difference_line, change.differences)
         yield from (f"    ~ {reason}" for reason in change.reasons)
+    yield from (f"~ service {name}: start" for name in started)

@@ -26,6 +26,7 @@ from pyswarm.cli.deploy.stack.port_addresses import require_no_open_port
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.registry_auth import registry_auth
+from pyswarm.cli.tasks.states import is_stopped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -93,6 +94,12 @@ class StackPlanner:
             names = ", ".join(sorted(service["Spec"]["Name"] for service in self._orphans))
             warnings.append(f"the files do not define {names}; --prune removes such services")
         return _plan_of(client, stack, steps, requests)._replace(warnings=warnings)
+
+    def stopped_names(self, plan: ProjectPlan) -> list[str]:
+        """Returns the names of the files' services that are stopped. A deployment starts them with its update."""
+        present = plan.before.services
+        names = sorted(spec["Name"] for spec in self._wanted.services)
+        return [name for name in names if name in present and is_stopped(present[name])]
 
     def apply(self) -> list[str]:
         """Carries out the deployment that ``plan`` has checked, and returns the IDs of the services."""

@@ -40,6 +40,11 @@ class RestorePlan(NamedTuple):
     #: The lines about changed secrets. ``show`` leaves them out, as a rollback puts the secrets back too.
     mismatch_lines: Sequence[str] = ()
 
+    @property
+    def backup_ids(self) -> list[str]:
+        """The IDs of the backups that the volumes get."""
+        return [part["BackupID"] for part in self.parts if part.get("BackupID")]
+
 
 def plan_restore(
     client: Client, project: str, *, backup_ids: Sequence[str] = (), at: str = "", replaced: str = ""
@@ -138,9 +143,13 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
     """
     operation_id = plan.running_id
     if not operation_id:
-        backup_ids = [part["BackupID"] for part in plan.parts if part.get("BackupID")]
-        body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
+        body = {"Backups": plan.backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
+    follow_restore(client, plan, operation_id)
+
+
+def follow_restore(client: Client, plan: RestorePlan, operation_id: str) -> None:
+    """Waits for the operation that carries out the planned restore, and prints the way back."""
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
     if left_out := ", ".join(part["Volume"] for part in plan.left_out):
         warn_last([escaped(f"the restore has left out {left_out}")])

@@ -18,7 +18,7 @@ from pyswarm.common.types.deployment import (
 )
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.access.users.visibility import callers_name
-from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -35,7 +35,7 @@ from pyswarm.manager.tasks.deployments.snapshot import take_snapshot
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.backups.records import BACKUP
 from pyswarm.manager.volume_data.operations.steps import unfinished
-from pyswarm.manager.volume_data.projects import restore
+from pyswarm.manager.volume_data.projects import restore, rollback
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -117,32 +117,9 @@ class ProjectHistory(ControlHandlers):
         await self._locks.require(request.name, request.token)
         if request.state not in ("starting", "incomplete", "healthy", "failed"):
             raise InvalidArgument(f"invalid state of a deployment: '{excerpt(request.state)}'")
-        state = DeploymentState(request.state)
-
-        def is_applying(view: View) -> bool:
-            history = history_of(view, request.name)
-            if not history:
-                return False
-            return history[-1].state is DeploymentState.APPLYING and history[-1].token == request.token
-
-        view = self._store.view
-        snapshot = None
-        if is_applying(view):
-            snapshot = take_snapshot(view, request.name, _services_kept_by_rollback(view, request.name))
-
-        def build(tx: Transaction) -> None:
-            if snapshot is not None and is_applying(tx.view):
-                records.record(
-                    tx, snapshot, state if state is DeploymentState.INCOMPLETE else DeploymentState.STARTING
-                )
-            if state in (DeploymentState.HEALTHY, DeploymentState.FAILED):
-                records.judge(tx, request.name, request.token, is_up=state is DeploymentState.HEALTHY)
-            records.delete_unused_files(tx, request.name)
-
-        if snapshot is None:
-            await self._store.update(build, reason="deployment")
-        else:
-            await update_with_files(self._store, snapshot, build)
+        # The leader records its own rollback, even if the client has met an error while it waited.
+        if rollback.under_way(self._store.view, request.name) is None:
+            await record_state(self._store, request.name, request.token, DeploymentState(request.state))
         return pb.Empty()
 
     @handles(calls.DECLARE_NAMES)
@@ -165,6 +142,32 @@ class ProjectHistory(ControlHandlers):
         require_project(self._store.view, request.name)
         await self._store.update(lambda tx: records.delete_history(tx, request.name), reason="history remove")
         return pb.Empty()
+
+
+async def record_state(store: Store, project: str, token: str, state: DeploymentState) -> None:
+    """Stores the state of the project's deployment that has this lock's ``token``, as ``finish`` describes."""
+
+    def is_applying(view: View) -> bool:
+        history = history_of(view, project)
+        return bool(history) and history[-1].state is DeploymentState.APPLYING and history[-1].token == token
+
+    snapshot = None
+    if is_applying(store.view):
+        snapshot = take_snapshot(store.view, project, _services_kept_by_rollback(store.view, project))
+
+    def build(tx: Transaction) -> None:
+        if snapshot is not None and is_applying(tx.view):
+            records.record(
+                tx, snapshot, state if state is DeploymentState.INCOMPLETE else DeploymentState.STARTING
+            )
+        if state in (DeploymentState.HEALTHY, DeploymentState.FAILED):
+            records.judge(tx, project, token, is_up=state is DeploymentState.HEALTHY)
+        records.delete_unused_files(tx, project)
+
+    if snapshot is None:
+        await store.update(build, reason="deployment")
+    else:
+        await update_with_files(store, snapshot, build)
 
 
 def _services_kept_by_rollback(view: View, project: str) -> set[str] | None:

@@ -8,6 +8,7 @@ that finds nothing to do writes nothing.
 - A lock in memory counts only in the Raft term in which it was granted, as another leader may have released it.
 - A lock in memory takes precedence over the stored lock. A renewal that its client has stopped waiting for can be
   stored after the release, when the next command has the lock already.
+- A rollback that the leader carries through keeps the lock of its client until it ends.
 """
 
 from datetime import timedelta
@@ -26,6 +27,8 @@ from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
 from pyswarm.manager.tasks.deployments.records import add_shown_notices
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.projects import rollback
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -99,8 +102,12 @@ class ProjectLocks(ControlHandlers):
         """Returns the project's lock, or None if it has no lock that is still valid."""
         now = timestamp(self._clock.now())
         self._forget_earlier_terms()
-        found = (self._granted.get(project), self._store.view.project_locks.get(project))
-        return next((lock for lock in found if lock is not None and lock.is_valid(now)), None)
+        for lock in (self._granted.get(project), self._store.view.project_locks.get(project)):
+            if lock is not None and lock.is_valid(now):
+                return lock
+        if (op := rollback.under_way(self._store.view, project)) is None:
+            return None
+        return ProjectLock(id=project, token=rollback.confirmed_of(op).token, holder=f"the {steps.title(op)}")
 
     async def require(self, project: str, token: str) -> None:
         """Raises an error if the caller may not change the project, or if the project is locked with another token

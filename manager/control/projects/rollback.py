@@ -1,42 +1,59 @@
 """Returns a Compose project to an earlier deployment.
 
 The leader does this, as clients do not get the contents of secrets or the keys that identify the builds of images.
-Each step is checked and audited as if the user had asked for it alone.
+Each step is checked and audited as if the user had asked for it alone. A rollback with data stops the project, so
+it is an operation (``volume_data/projects/rollback.py``), which ends even if its client or the leader is lost.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import NetworkSpec, Service
-from pyswarm.common.types.deployment import FileStep, RollbackPlan
+from pyswarm.common.types.deployment import Deployment, DeploymentState, FileStep, RollbackPlan
+from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.project_data import ProjectData, ProjectRestoreRequest
 from pyswarm.manager.access.audit import Auditor
+from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.projects.builds import is_gone, needed_builds
+from pyswarm.manager.control.projects.history import record_state
 from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.secrets_configs import FileControl
+from pyswarm.manager.control.service_lifecycle import ServiceLifecycle
 from pyswarm.manager.control.services import ServiceChanges, StoredService
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.volumes.existing import ExistingVolumes
+from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
 from pyswarm.manager.tasks.deployments import ended
 from pyswarm.manager.tasks.deployments.history import attempts, history_of
-from pyswarm.manager.tasks.deployments.rollback import find_target, plan_rollback, releasing_specs, to_store
+from pyswarm.manager.tasks.deployments.rollback import (
+    find_target,
+    plan_rollback,
+    releasing_specs,
+    to_start,
+    to_store,
+)
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger
-from pyswarm.manager.volume_data.projects import restore
+from pyswarm.manager.volume_data.projects import restore, rollback
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -52,6 +69,20 @@ class _StoppedServiceChanges(ServiceChanges):
         return await super()._store_service(lambda tx: ended.stop(tx, build(tx).spec.name), reason, existing)
 
 
+class _AuditedSteps(NamedTuple):
+    """Runs the steps of a rollback as requests of the present caller. ``grpc`` is the context of that call, or
+    None if the call has ended.
+    """
+
+    auditor: Auditor
+    forwarded_by: str
+    grpc: Any
+
+    def __call__(self, method: str, name: str, act: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+        named = pb.RemoveRequest(ref=name)
+        return self.auditor.run(method, named, self.grpc, act, entered=self.forwarded_by, role="operator")
+
+
 class ProjectRollback(ControlHandlers):
     """Handles the calls that plan and carry out a project's rollback. Runs on the leader only."""
 
@@ -63,12 +94,15 @@ class ProjectRollback(ControlHandlers):
         check: StackCheck,
         copies: ImageCopies,
         auditor: Auditor,
+        data: ProjectDataControl,
     ) -> None:
         super().__init__(shared)
         self._locks = locks
         self._check = check
         self._copies = copies
         self._auditor = auditor
+        self._data = data
+        self._lifecycle = ServiceLifecycle(shared)
         self._services = ServiceChanges(shared.store, shared.clock)
         self._stopped_services = _StoppedServiceChanges(shared.store, shared.clock)
         self._files = FileControl(shared)
@@ -99,19 +133,75 @@ class ProjectRollback(ControlHandlers):
         replaced. A second request with ``prune`` removes only those services.
         """
         await self._locks.require(request.name, request.token)
-        plan, warnings = await self._checked_plan(request), list[str]()
+        plan = await self._checked_plan(request)
         if request.prune:
             plan = RollbackPlan(removed_first=plan.removed_last)
+        step = _AuditedSteps(self._auditor, context.forwarded_by, context.grpc)
+        return pb.WarningsReply(warnings=await self._apply(request.name, plan, step))
 
-        def step(method: str, name: str, act: Callable[[], Awaitable[T]]) -> Awaitable[T]:
-            named, entered = pb.RemoveRequest(ref=name), context.forwarded_by
-            return self._auditor.run(method, named, context.grpc, act, entered=entered, role="operator")
+    @handles(calls.ROLLBACK_DATA)
+    async def begin(self, request: pb.RollbackRequest, context: HandlerContext) -> pb.ObjectReply:
+        """Begins the restore of the request's backups, if it has any, and the operation that then rolls the
+        services back. Returns their IDs in that order, also for a repeated request. If a running backup has to end
+        first, nothing begins and the reply says what to wait for.
+        """
+        project = request.name
+        await self._locks.require(project, request.token)
+        if not self._store.can_store(NEW_FORMAT):
+            # A leader of the previous release could not continue the operation.
+            raise FailedPrecondition("a manager still runs the previous release", ErrorCause.RELEASE_TOO_OLD)
+        wanted = ProjectRestoreRequest(backups=tuple(request.backups), stay_stopped=True)
+        begin_restore = await self._data.prepare_restore(project, wanted) if wanted.backups else None
+        confirmed = rollback.ConfirmedRollback(
+            number=request.number,
+            token=request.token,
+            origin=ORIGIN.get() or Origin(f"node {self._store.view.nodes.display_name(context.entry_node_id)}"),
+            forwarded_by=context.forwarded_by,
+        )
 
+        def build(tx: Transaction) -> ProjectData:
+            since = _recorded_rollback(tx.view, request).created_at
+            if begun_ids := rollback.begun_since(tx.view, project, since):
+                return ProjectData(operations=begun_ids)
+            restoring = begin_restore(tx) if begin_restore is not None else ProjectData()
+            if restoring.waits_for:
+                return restoring
+            op = rollback.begin(tx, project, replace(confirmed, restore_id=next(iter(restoring.operations), "")))
+            return replace(restoring, operations=(*restoring.operations, op.id))
+
+        return object_reply(await self._store.update(build, reason="project rollback"))
+
+    async def carry_through(self, op: Operation) -> Sequence[str]:
+        """Makes all changes that a rollback still needs once its data is restored, with the rights of the user who
+        has begun it, and returns warnings. It does not wait for tasks.
+
+        The services that were added since are removed at once, as the restore has stopped the newer code.
+        """
+        project, confirmed = op.spec.name, rollback.confirmed_of(op)
+        step = _AuditedSteps(self._auditor, confirmed.forwarded_by, None)
+        own_origin = ORIGIN.set(confirmed.origin)
+        try:
+            require_project(self._store.view, project)
+            request = pb.RollbackRequest(name=project, number=confirmed.number, with_data=True)
+            plan = await self._checked_plan(request)
+            warnings = await self._apply(project, plan, step)
+            warnings += await self._apply(project, RollbackPlan(removed_first=plan.removed_last), step)
+            for name in to_start(self._store.view, plan):
+                start = partial(self._lifecycle.start_service, name)
+                warnings += await step(calls.START_SERVICE.name, name, start)
+            await record_state(self._store, project, confirmed.token, DeploymentState.STARTING)
+            return advice_for_user(require_caller(self._store.view, confirmed.origin), tuple(warnings))
+        finally:
+            ORIGIN.reset(own_origin)
+
+    async def _apply(self, project: str, plan: RollbackPlan, step: _AuditedSteps) -> list[str]:
+        """Makes the changes of the plan, except for ``removed_last``, and returns warnings."""
+        warnings: list[str] = []
         for network in plan.networks:
             await step(calls.CREATE_NETWORK.name, network.name, partial(self._create_network, network))
         for file in plan.files:
             method = f"{'Create' if file.is_new else 'Update'}{file.kind.capitalize()}"
-            await step(method, file.name, partial(self._put_file, request.name, file))
+            await step(method, file.name, partial(self._put_file, project, file))
         for name in _removed_first(plan):
             warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
         for name in (c.wanted.name for c in plan.services if c.wanted.name in plan.ended and not c.is_created):
@@ -133,7 +223,7 @@ class ProjectRollback(ControlHandlers):
             warnings += (await step(call, name, put)).warnings
         for name in (name for name in plan.ended if self._store.view.services.find(name).stopped is not None):
             await step(calls.START_SERVICE.name, name, partial(self._start_as_completed, name))
-        return pb.WarningsReply(warnings=warnings)
+        return warnings
 
     async def _checked_plan(self, request: pb.RollbackRequest) -> RollbackPlan:
         """Returns the steps that return a project to an earlier deployment. Raises the error that would stop them,
@@ -177,6 +267,17 @@ class ProjectRollback(ControlHandlers):
         # a manual update in place. It is then made without the stack.
         stack = project if makes_version(view, kind, file_of(found.id), project, content) else ""
         await self._files.update(kind, found.id, found.version.index, content, stack)
+
+
+def _recorded_rollback(view: View, request: pb.RollbackRequest) -> Deployment:
+    """Returns the entry that the client has added to the project's history for the requested rollback. Raises
+    FailedPrecondition if the newest entry is another.
+    """
+    for present in history_of(view, request.name)[-1:]:
+        note = present.note
+        if (present.token, note.rollback_to) == (request.token, request.number) and note.with_data:
+            return present
+    raise FailedPrecondition(f"the history of {request.name} does not end with this rollback: try again")
 
 
 def _restored_already(view: View, project: str, plan: RollbackPlan) -> str:

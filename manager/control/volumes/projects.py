@@ -1,5 +1,7 @@
 """Backs up and restores all data of a project."""
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied, Unavailable
@@ -121,7 +123,13 @@ class ProjectDataControl(ControlHandlers):
         operation that tracks the restore. If a running backup has to end first, nothing starts and the reply says
         what to wait for.
         """
-        wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
+        build = await self.prepare_restore(request.name, decoded(request.options, ProjectRestoreRequest))
+        return object_reply(await self._store.update(build, reason="project restore"))
+
+    async def prepare_restore(
+        self, project: str, wanted: ProjectRestoreRequest
+    ) -> Callable[[Transaction], ProjectData]:
+        """Asks the hosts about the project's paths, and returns the transaction that starts the restore."""
         reports = await self._ask_about_paths(project)
 
         def build(tx: Transaction) -> ProjectData:
@@ -134,7 +142,7 @@ class ProjectDataControl(ControlHandlers):
             op = restore.begin(tx, project, plans, wanted.replaced, stays_stopped=wanted.stay_stopped)
             return replace(chosen.plan, operations=(op.id,))
 
-        return object_reply(await self._store.update(build, reason="project restore"))
+        return build
 
 
 def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest) -> choice.RestoreChoice:

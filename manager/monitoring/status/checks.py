@@ -56,6 +56,7 @@ class Check(Enum):
     UNSAVED_IMAGES = "unsaved-images", "swarm/unsaved-images"
     PROMOTIONS = "promotions", "node"
     CONFLICTS = "conflicts", "node"
+    ROLLBACKS = "rollbacks", "swarm/rollback"
     # These only add hints and explanations.
     PLACEMENTS = "placements"
     HOST_LOSSES = "host-losses"

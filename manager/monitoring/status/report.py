@@ -80,6 +80,7 @@ from pyswarm.manager.monitoring.status.outdated_use import outdated_use_problems
 from pyswarm.manager.monitoring.status.own_failures import NodeFailure, own_failure_problems
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.prunes import keeper_problems, unsaved_image_problems
+from pyswarm.manager.monitoring.status.rollbacks import unfinished_rollbacks
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.set_aside import set_aside_problems
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
@@ -252,6 +253,7 @@ def _checks_with_leader(view: View, facts: StatusFacts) -> _Checklist:
         Check.NOTIFICATIONS: lambda: delivery_problems(view),
         Check.DAMAGED_BACKUPS: lambda: damage_problems(view),
         Check.DRILLS: lambda: drill_problems(view),
+        Check.ROLLBACKS: lambda: unfinished_rollbacks(view, facts.now),
         Check.UNRESTORABLE_PATHS: lambda: unrestorable_problems(
             view, {**facts.recorded_paths, **facts.path_reports}
         ),

@@ -73,11 +73,12 @@ def awaits_client(deployment: Deployment) -> bool:
     """Returns whether the ``compose`` command that began the deployment still has work to do, so that the leader
     must not mark the deployment as healthy or failed.
 
-    That is so while the command applies changes, and for a rollback until the command reports the end. A rollback
-    still has to remove the services that were added since the deployment to which it returns, and a user who has
-    interrupted the rollback will repeat the command.
+    That is so while the changes are applied, and for a rollback without data until the command reports the end.
+    Such a rollback still has to remove the services that were added since the deployment to which it returns, and
+    a user who has interrupted the rollback will repeat the command.
     """
-    is_rolling_back = deployment.state is DeploymentState.STARTING and bool(deployment.note.rollback_to)
+    note = deployment.note
+    is_rolling_back = deployment.state is DeploymentState.STARTING and note.rollback_to > 0 and not note.with_data
     return deployment.state is DeploymentState.APPLYING or (is_rolling_back and bool(deployment.token))
 
 
@@ -86,12 +87,14 @@ def attempts(history: Sequence[Deployment]) -> list[Deployment]:
     deployment as its newest entry does, the oldest first.
 
     The list is empty if the newest entry is no rollback, is healthy, or is starting and its command has finished.
+    But a rollback with data counts as long as no command has seen it succeed, so that a user who repeats an
+    interrupted command does not restore the data a second time.
     """
 
     def is_attempt(deployment: Deployment) -> bool:
-        has_ended = deployment.state in (DeploymentState.STARTING, DeploymentState.HEALTHY) and not awaits_client(
-            deployment
-        )
+        is_applied = deployment.state in (DeploymentState.STARTING, DeploymentState.HEALTHY)
+        is_unseen = deployment.note.with_data and bool(deployment.token)
+        has_ended = is_applied and not awaits_client(deployment) and not is_unseen
         return not has_ended and deployment.note.rollback_to == history[-1].note.rollback_to > 0
 
     return list(takewhile(is_attempt, reversed(history)))[::-1]

@@ -143,6 +143,16 @@ def to_store(view: View, step: ServiceStep) -> ServiceSpec:
     )
 
 
+def to_start(view: View, plan: RollbackPlan) -> list[str]:
+    """Returns the names of the stopped services that are to run after a rollback, each after its dependencies. A
+    service waits only for dependencies that are no longer stopped.
+    """
+    services = filter(None, map(view.services.by_name, plan.running))
+    stopped = (service.spec for service in services if service.stopped is not None)
+    graph = {spec.name: [needed.service for needed in spec.pyswarm.depends_on] for spec in stopped}
+    return [name for name in TopologicalSorter(graph).static_order() if name in graph]
+
+
 def releasing_specs(view: View, plan: RollbackPlan) -> list[ServiceSpec]:
     """Returns the specs to store before the plan's steps, so that a rollback can undo an exchange of ports,
     domains or fixed addresses. Each is a service's present spec, without what an earlier step takes from it.

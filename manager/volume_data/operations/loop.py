@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -24,7 +24,7 @@ from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import steps, switchover
 from pyswarm.manager.volume_data.operations.jobs import UNREACHABLE_S, JobRunner
-from pyswarm.manager.volume_data.operations.steps import Kind, Order, Run
+from pyswarm.manager.volume_data.operations.steps import Kind, LeaderWork, Order, Run, WaitForChange
 from pyswarm.proto import jobs as actions
 
 log = get_logger("operations")
@@ -92,6 +92,8 @@ class OperationLoop(StoreLoop):
         super().__init__(store, clock)
         self._jobs = jobs
         self._kinds = kinds
+        #: Makes an operation's ``LeaderWork``, and returns warnings. It is set once the Control service exists.
+        self.do_leader_work: Callable[[Operation], Awaitable[Sequence[str]]] | None = None
         self._tasks = TaskGroupOwner("operations")
         self._driven: dict[str, asyncio.Task[None]] = {}
         self._progress: dict[str, StepProgress] = {}
@@ -183,8 +185,11 @@ class OperationLoop(StoreLoop):
         on_error: Callable[[PyswarmError], Operation] = partial(steps.aborted_by, op)
         try:
             await self._stop_tasks(op)
-            while not isinstance(step := self._kind(op).next_step(self.store.view, op), Run):
+            while isinstance(step := self._kind(op).next_step(self.store.view, op), WaitForChange):
                 await self._wait(op, step.why)
+            if isinstance(step, LeaderWork):
+                await self._work(op, step)
+                return
             busy.update(order.node_id for order in step.orders)
             on_error = step.on_error or on_error
             results = await self._run(op, step.orders)
@@ -203,6 +208,12 @@ class OperationLoop(StoreLoop):
         except Exception as exc:  # noqa: BLE001 - the step may be half done, so it is not repeated
             FAILURES.report("operations.step", exc, FailedObject("operation", op.id))
             await self._save(op, lambda _tx: steps.aborted(op, "internal error of the manager"))
+
+    async def _work(self, op: Operation, step: LeaderWork) -> None:
+        while self.do_leader_work is None:
+            await self._wait(op, "the leader to start")
+        warnings = await self.do_leader_work(op)
+        await self._save(op, lambda _tx: step.then(warnings))
 
     async def _wait(self, op: Operation, why: str) -> None:
         self._progress[op.id] = StepProgress(why)

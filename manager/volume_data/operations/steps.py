@@ -1,8 +1,8 @@
 """The building blocks of all long operations, and the changes of their stored state. Pure.
 
-The leader asks an operation's ``Kind`` for the next step, which is a ``Run`` or a ``WaitForChange``. A ``Run``
-gives nodes their ``Order``, and then stores the operation at its next step. A failed or cancelled operation is
-*aborting* until its nodes have cleaned up.
+The leader asks an operation's ``Kind`` for the next step, which is a ``Run``, a ``LeaderWork`` or a
+``WaitForChange``. A ``Run`` gives nodes their ``Order``, and then stores the operation at its next step. A failed
+or cancelled operation is *aborting* until its nodes have cleaned up.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -69,6 +69,15 @@ class Run(NamedTuple):
     on_error: Callable[[PyswarmError], Operation] | None = None
 
 
+class LeaderWork(NamedTuple):
+    """A step of an operation that the leader's Control service makes, because its changes are checked and audited
+    as a user's requests are. A new leader repeats the step. ``then`` gets the warnings, and returns the operation
+    as it is to be stored.
+    """
+
+    then: Callable[[Sequence[str]], Operation]
+
+
 class WaitForChange(NamedTuple):
     """The answer of an operation that can do nothing until something changes. ``why`` completes the words "waiting
     for".
@@ -82,7 +91,7 @@ class Kind(Protocol):
     fails the operation, after some retries if the error is retryable.
     """
 
-    def next_step(self, view: View, op: Operation) -> Run | WaitForChange:
+    def next_step(self, view: View, op: Operation) -> Run | LeaderWork | WaitForChange:
         """Returns the operation's next step, or what it waits for. The loop stops the tasks of the volumes in
         ``op.stops`` before it runs a step.
         """

@@ -320,7 +320,7 @@ FOR_OPERATORS = (
     "GET /pyswarm/volumes/{name}/baseline",
     *(
         f"POST /pyswarm/projects/{{name}}/{rest}"
-        for rest in ("lock", "deployments", "deployments/finish", "names", "rollback")
+        for rest in ("lock", "deployments", "deployments/finish", "names", "rollback", "rollback/data")
     ),
     *("DELETE /pyswarm/projects/{name}/lock", "GET /pyswarm/projects/{name}/rollback"),
     "DELETE /pyswarm/backups/{ref}",

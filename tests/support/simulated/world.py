@@ -258,6 +258,7 @@ class World:
             status=self.status,
             progress=operations.progress,
         )
+        operations.do_leader_work = self._servicer.rollbacks.carry_through
         self._leader.spawn(_closing_when_cancelled(self._servicer._stack_check), "stack-check")
         self._rig.node.control = _DirectClient(lambda: self._servicer, node_id)
 

@@ -157,7 +157,7 @@ def _described(world: World, service: Service) -> object:
 def result_of(world: World) -> dict[str, object]:
     """Returns what would differ if a change was left out or made twice."""
     view = world.store.view
-    kinds = ("project-restore", "conversion")
+    kinds = ("project-restore", "rollback", "conversion")
     asked = (op for op in view.operations.values() if op.spec.is_for_deployment or op.spec.kind in kinds)
     return {
         **{service.spec.name: _described(world, service) for service in view.services.values()},

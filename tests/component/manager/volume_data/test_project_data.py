@@ -505,10 +505,9 @@ def interrupted(world: World, function: str, *argv: str) -> None:
 @pytest.mark.parametrize(
     "function",
     [
-        "deploy.project_data.restore.run",
+        "deploy.project_data.rollback.ask",
         "deploy.project_data.restore.follow",
-        "deploy.history.rollback.apply",
-        "deploy.history.rollback.start_services",
+        "deploy.project_data.rollback.follow",
         "deploy.waiting.watch.wait_until_up",
     ],
 )
@@ -517,7 +516,7 @@ def test_an_interrupted_rollback_of_the_data_goes_on_when_it_is_repeated(
 ) -> None:
     released(world)
     argv = ("compose", "rollback", "--data", "--force")
-    for _ in range(1 if function.endswith("follow") else 2):
+    for _ in range(1 if function.endswith("restore.follow") else 2):
         interrupted(world, function, *argv)
         world.wait(pause_s)
     output = ok(world, *argv)
@@ -545,7 +544,7 @@ def test_the_data_follows_a_plain_rollback(world: World, plain_rollbacks: int) -
         world.wait(20)
     assert (image_of_web(world), found(world)) == ("web:1", {(2,)})
     assert "to deployment 1" in ok(world, "compose", "rollback", "--data", "--dry-run")
-    interrupted(world, "deploy.history.rollback.apply", "compose", "rollback", "--data", "--force")
+    interrupted(world, "deploy.project_data.rollback.announce", "compose", "rollback", "--data", "--force")
     ok(world, "compose", "rollback", "--data", "--force")
     assert (image_of_web(world), found(world), len(running(world))) == ("web:1", {(1,)}, 3)
 

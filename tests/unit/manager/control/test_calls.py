@@ -25,7 +25,7 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     backups |= {"PlanDrill", "DrillProject"}
     volumes = {"UpdateVolume", "PlanFailover", "FailoverVolume", "CancelOperation"}
     projects = {"RecordVolume", "SyncVolume", "RecordPaths"}
-    projects |= {"CreateDeployment", "UpdateDeployment", "RollbackProject"}
+    projects |= {"CreateDeployment", "UpdateDeployment", "RollbackProject", "RollbackData"}
     domains = {"RenewDomain", "ReleaseDomain"}
     others = backups | volumes | projects | domains | {"StopService", "StartService", "PullService", "CheckImages"}
     others |= {"PromoteService"}
