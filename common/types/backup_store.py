@@ -6,6 +6,7 @@ import enum
 from datetime import datetime
 
 from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.large_data import LargeDataOutsideS3
 
 
 class S3Credentials(Object, frozen=True):
@@ -62,6 +63,7 @@ class BackupStoreStatus(Object, frozen=True):
     error: str = ""
     #: What needs attention in a store that works.
     warning: str = ""
+    large_left_out: tuple[LargeDataOutsideS3, ...] = ()
 
 
 class Repository(Object, frozen=True):

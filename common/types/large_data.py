@@ -23,6 +23,16 @@ class LargeBackups(enum.Enum):
     S3 = "s3"
 
 
+class LargeDataOutsideS3(Object, frozen=True):
+    """A volume or path with large data that the default schedule backs up to no S3 store. Not stored."""
+
+    #: What a text calls the volume, with its host.
+    volume: str = ""
+    size_bytes: int = 0
+    #: Why the setting ``s3`` would not get it there either, as a phrase for the user; empty if it would.
+    obstacle: str = ""
+
+
 class PendingLargeData(Object, frozen=True):
     """Records that a volume has large data whose backup is a large one, or cannot be made. The sizes are those of
     the volume's latest survey.

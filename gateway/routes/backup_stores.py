@@ -57,6 +57,7 @@ async def listing(request: web.Request) -> web.Response:
                 "Error": status.error,
                 "Warning": status.warning,
             }
+            | ({"LargeLeftOut": status.large_left_out} if status.large_left_out else {})
             for status in statuses
         ]
     )

@@ -25,7 +25,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.resources.fileversions.present import find_file
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
-from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups import defaults, records
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.choice import require_store, stores_of
 from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
@@ -58,7 +58,8 @@ class BackupStoreControl(ControlHandlers):
     async def list(self, _request: pb.Empty, _context: HandlerContext) -> pb.ListReply:
         """Returns the status of each backup store, the default store first."""
         await self._raft.read_barrier()
-        return list_reply(self._statuses())
+        left_out = tuple(defaults.large_data_outside_s3(self._store.view))
+        return list_reply(replace(status, large_left_out=left_out) for status in self._statuses())
 
     @handles(calls.READ_RECOVERY_KEY)
     async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:

@@ -13,6 +13,9 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, pass_client
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago
+from pyswarm.cli.specs.large_backups import apply_large_backups
+from pyswarm.common.text import escaped
+from pyswarm.common.values.sizes import human_size
 
 _COLUMNS = {"Name": "NAME", "URL": "URL", "Default": "DEFAULT", "SwarmSaved": "SWARM SAVED", "Status": "STATUS"}
 
@@ -46,11 +49,41 @@ def add(client: Client, name: str, url: str, secret: str) -> None:
     that no registry has. The secret has the line ACCESS_KEY:SECRET_KEY, or AWS_ACCESS_KEY_ID=... and
     AWS_SECRET_ACCESS_KEY=... Managers keep a copy of it; add the store again to change its key. For a server
     without TLS, use s3+http://.
+
+    Volumes above 20 GB go to the store only if you agree. The command names them, and asks on a terminal.
     """
     key = client.post("/pyswarm/backup-stores/add", {"Name": name, "URL": url, "Secret": secret})["RecoveryKey"]
     emit(f"Added the backup store {name}.\n")
     print_key(key)
-    _print_warnings([found for found in client.listed("pyswarm/backup-stores") if found["Name"] == name])
+    added = [found for found in client.listed("pyswarm/backup-stores") if found["Name"] == name]
+    _print_warnings(added)
+    _settle_large_data(client, [volume for found in added for volume in found.get("LargeLeftOut", ())])
+
+
+def _settle_large_data(client: Client, left_out: list[dict[str, Any]]) -> None:
+    """Names the large volumes whose backups stay out of S3, and on a terminal offers to send them there."""
+    for volume in left_out:
+        if obstacle := volume.get("Obstacle"):
+            warn(None, [escaped(f"{_with_size(volume)} is not backed up to S3 or to a host: {obstacle}")])
+    names = escaped(", ".join(_with_size(volume) for volume in left_out if not volume.get("Obstacle")))
+    if not names:
+        return
+    warn(None, [f"this large data stays out of S3, and would not survive the loss of all hosts: {names}"])
+    if not (_is_terminal() and click.confirm("Back up all large data to S3 too, which may cost money?")):
+        emit("To back it up to S3 too: pyswarm swarm update --large-backups s3")
+        return
+    swarm = client.get("/swarm")
+    apply_large_backups(swarm["Spec"], {"large_backups": "s3", "large_data_bytes": None})
+    client.post("/swarm/update", swarm["Spec"], version=str(swarm["Version"]["Index"]))
+    emit("Large data is backed up to S3 from now on.")
+
+
+def _with_size(volume: dict[str, Any]) -> str:
+    return f"{volume['Volume']} ({human_size(volume['SizeBytes'])})"
+
+
+def _is_terminal() -> bool:
+    return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def _print_warnings(stores: list[dict[str, Any]]) -> None:

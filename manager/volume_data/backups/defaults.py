@@ -13,18 +13,20 @@ have:
 ``Volume.unprotected`` stores the *obstacle* that keeps a volume from its default backups.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, BackupResult, Survey
-from pyswarm.common.types.large_data import LargeBackups
+from pyswarm.common.types.large_data import LargeBackups, LargeDataOutsideS3
 from pyswarm.common.types.volume import ExceededPause, Obstacle
-from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.volume_data.backups import large
+from pyswarm.manager.resources.volume_records.naming import display_name
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import large, records
 from pyswarm.manager.volume_data.backupstores.choice import choose_repository, free_bytes
 
 SHORT_PAUSE_S, LONG_PAUSE_S = 5.0, 30.0
@@ -145,3 +147,21 @@ def protected(volume: Volume, pause_s: float = 0.0) -> Volume:
     is_calm = max_pause_s(volume) == LONG_PAUSE_S and pause_s < SHORT_PAUSE_S / 2
     exceeded = ExceededPause() if is_calm else volume.exceeded_pause
     return replace(volume, exceeded_pause=exceeded, unprotected=Obstacle.NONE)
+
+
+def large_data_outside_s3(view: View) -> Iterator[LargeDataOutsideS3]:
+    """Yields the volumes that are known to have large data, and that the default schedule covers but backs up to
+    no S3 store, the largest first.
+    """
+    backups = records.by_volume(records.existing(view, view.backups.values()))
+    covered = (volume for volume in view.volumes.values() if applies(view, volume, backups.get(volume.uid, ())))
+    sizes = [(large.known_bytes(volume, backups.get(volume.uid, ())), volume) for volume in covered]
+    for size_bytes, volume in sorted(sizes, key=lambda sized: -sized[0]):
+        found = large.stored_obstacle(view, volume)
+        if large.is_large(view, size_bytes) and (found is not None or not large.may_use_s3(view, volume)):
+            is_lasting = found is not None and found.cause in (large.Cause.DATABASE, large.Cause.NO_ROOM_FOR_COPY)
+            yield LargeDataOutsideS3(
+                volume=on_host(hostname_of(view, volume), display_name(view, volume)),
+                size_bytes=size_bytes,
+                obstacle=large.reason(view, found) if found is not None and is_lasting else "",
+            )

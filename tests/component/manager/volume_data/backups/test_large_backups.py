@@ -15,11 +15,14 @@ from support.simulated.host import Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import BackupStoreStatus
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.operation import Operation, OperationState
-from pyswarm.manager.volume_data.backups import rates, records, sets
+from pyswarm.manager.control.backup_stores import BackupStoreControl
+from pyswarm.manager.volume_data.backups import large, rates, records, sets
 from pyswarm.manager.volume_data.backups.keeping import first_backups, prune
 from pyswarm.manager.volume_data.recovery.node_failover import MAX_RESTORES
+from pyswarm.proto.control.calls import LIST_BACKUP_STORES
 
 pytestmark = pytest.mark.slow
 
@@ -407,3 +410,43 @@ def test_a_standby_does_not_wait_for_the_restore_of_a_library_in_its_group(site:
     assert (site.is_running("db"), site.is_running("worker")) == (True, False)
     site.world.wait(450)
     assert site.is_running("worker")
+
+
+def add_store(site: Site, *, answer: str | None = None) -> str:
+    """Runs ``backup store add`` for a bucket that is never contacted. With an ``answer``, it has a terminal."""
+    site.world.answer = "key:secret"
+    site.run("secret create s3key -")
+    site.world.answer = answer or ""
+    statuses = [BackupStoreStatus(name="offsite")]
+    with (
+        mock.patch.object(BackupStoreControl, "_probe"),
+        mock.patch.object(site.world._servicer._owners[LIST_BACKUP_STORES], "_statuses", return_value=statuses),
+        mock.patch("pyswarm.cli.commands.backup.store._is_terminal", return_value=answer is not None),
+    ):
+        return site.run("backup store add offsite s3+http://127.0.0.1:9/backups --secret s3key")
+
+
+@pytest.mark.parametrize(
+    ("before", "answer", "after"), [("on", None, "on"), ("on", "\n", "on"), ("off", "y", "s3")]
+)
+def test_a_new_store_names_the_large_data_that_stays_out(
+    site: Site, before: str, answer: str | None, after: str
+) -> None:
+    site.run(f"swarm update --large-backups {before}")
+    site.up(photos=["media", "db"], orders=["orders"])
+    site.fill()
+    site.fill("app_orders", size_bytes=50 * GB, busy_bytes=50 * GB)
+    site.world.wait(SOON_S)
+    output = add_store(site, answer=answer)
+    assert re.search(rf"stays out of S3.*: {site.home.name}/{LIBRARY} \(100GB\)\n", output)
+    assert re.search(r"app_orders \(50GB\) is not backed up.*as in a large database", output)
+    assert ("[y/N]" in output, "--large-backups s3" in output) == (answer is not None, after != "s3")
+    assert large.setting(site.world.store.view).value == after
+
+
+def test_a_new_store_asks_nothing_about_large_data_that_goes_there(site: Site) -> None:
+    site.run("swarm update --large-backups s3")
+    site.up()
+    site.fill()
+    site.world.wait(SOON_S)
+    assert "S3" not in add_store(site, answer="n")
