@@ -83,6 +83,7 @@ from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.volume_records.shared_databases import require_no_further_writer
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
+from pyswarm.manager.tasks.deployments import ended
 from pyswarm.manager.tasks.deployments.declared_names import keep_names_of
 from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
 from pyswarm.manager.tasks.images import ImageCopies
@@ -210,11 +211,13 @@ class ServiceChanges:
         registry_auth: str = "",
         *,
         is_rollback: bool = False,
+        is_stopped: bool = False,
         existing: ExistingVolumes | None = None,
     ) -> StoredService:
         """Validates and stores a new service, and returns it with warnings. A service without a name gets a random
         name. Its replicas may take ``existing`` volumes. ``is_rollback`` says that the service returns with an
-        earlier deployment: a job service then does not run now, and ports are accepted as they were.
+        earlier deployment: a job service then does not run now, and ports are accepted as they were. With
+        ``is_stopped``, the service gets no task until it is started.
         """
         if not spec.name:
             services = self._store.view.services
@@ -231,7 +234,7 @@ class ServiceChanges:
                 tx.update(service := not_started(service, None, now))
             else:
                 require_no_bypass(tx.view, service, None)
-            return service
+            return ended.stop(tx, spec.name) if is_stopped else service
 
         return await self._store_service(build, "service create", existing)
 

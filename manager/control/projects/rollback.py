@@ -18,7 +18,7 @@ from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN, Origin
-from pyswarm.common.types import NetworkSpec, Service
+from pyswarm.common.types import NetworkSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentState, FileStep, RollbackPlan
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.project_data import ProjectData, ProjectRestoreRequest
@@ -35,9 +35,8 @@ from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.secrets_configs import FileControl
 from pyswarm.manager.control.service_lifecycle import ServiceLifecycle
-from pyswarm.manager.control.services import ServiceChanges, StoredService
+from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.control.stack_check import StackCheck
-from pyswarm.manager.control.volumes.existing import ExistingVolumes
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
@@ -58,15 +57,6 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 T = TypeVar("T")
-
-
-class _StoppedServiceChanges(ServiceChanges):
-    """Stops a service in the transaction that creates it, so that it gets no task in between."""
-
-    async def _store_service(
-        self, build: Callable[[Transaction], Service], reason: str, existing: ExistingVolumes | None
-    ) -> StoredService:
-        return await super()._store_service(lambda tx: ended.stop(tx, build(tx).spec.name), reason, existing)
 
 
 class _AuditedSteps(NamedTuple):
@@ -104,7 +94,6 @@ class ProjectRollback(ControlHandlers):
         self._data = data
         self._lifecycle = ServiceLifecycle(shared)
         self._services = ServiceChanges(shared.store, shared.clock)
-        self._stopped_services = _StoppedServiceChanges(shared.store, shared.clock)
         self._files = FileControl(shared)
 
     @handles(calls.PLAN_ROLLBACK)
@@ -214,8 +203,8 @@ class ProjectRollback(ControlHandlers):
             view, name = self._store.view, change.wanted.name
             spec = to_store(view, change)
             if change.is_created:
-                services = self._stopped_services if name in plan.ended else self._services
-                call, put = calls.CREATE_SERVICE.name, partial(services.create, spec, is_rollback=True)
+                call = calls.CREATE_SERVICE.name
+                put = partial(self._services.create, spec, is_rollback=True, is_stopped=name in plan.ended)
             else:
                 version = view.services.find(name).version.index
                 call = calls.UPDATE_SERVICE.name
