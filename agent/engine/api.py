@@ -49,6 +49,8 @@ class ContainerMount(msgspec.Struct, frozen=True):
     target: str
     volume: str = ""
     source: str = ""
+    #: Whether the container has asked for the volume by its name, so that the engine has not chosen the name.
+    is_named: bool = False
 
 
 class MountUser(msgspec.Struct, frozen=True, kw_only=True):

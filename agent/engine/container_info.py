@@ -89,11 +89,13 @@ def without_pause(info: ContainerInfo, paused_for_backup: Set[str]) -> Container
 
 def _mounts(shown: Mapping[str, Any]) -> tuple[ContainerMount, ...]:
     """Returns the mounts of an inspected container, including those in ``HostConfig.Tmpfs``."""
-    listed = (
-        ContainerMount(str(mount["Destination"]), str(mount.get("Name", "")), str(mount.get("Source", "")))
-        for mount in shown.get("Mounts") or ()
-    )
-    return (*listed, *map(ContainerMount, (shown.get("HostConfig") or {}).get("Tmpfs") or ()))
+    host = shown.get("HostConfig") or {}
+    names = {mount["Source"] for mount in host.get("Mounts") or () if mount.get("Source")}
+    listed = []
+    for mount in shown.get("Mounts") or ():
+        name, source = str(mount.get("Name", "")), str(mount.get("Source", ""))
+        listed.append(ContainerMount(str(mount["Destination"]), name, source, is_named=name in names))
+    return (*listed, *map(ContainerMount, host.get("Tmpfs") or ()))
 
 
 def _seconds(moment: str) -> float:

@@ -1,12 +1,12 @@
-"""Reads one task's log from its container: first the existing lines, then new lines as they come. If the
-request allows it, the saved log stands in for a container that was removed.
+"""Reads one task's log from its container: first the existing lines, then new lines as they come. The saved log
+stands in for a container that was removed.
 
 While a log is followed, the engine may be restarted and connections may break. The reader then continues after the
 last line that it yielded, so that each line is yielded once.
 """
 
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from pyswarm.agent.engine import Engine, EngineUnavailable, LogQuery, NoSuchContainer
 from pyswarm.agent.logs.notifier import LogNotifier
@@ -188,15 +188,12 @@ class TaskLog:
     async def _frames(self, query: LogQuery) -> AsyncGenerator[bytes, None]:
         """Yields the frames that the query selects, from the task's saved log or else from its container."""
         if not (self._options.saved and self._saved.get(self.task_id)):
-            try:
+            # A task that is still in its service's history may have lost its container, as for its volumes.
+            with suppress(NoSuchContainer):
                 async with aclosing(self._engine.logs(self._container, query)) as log:
                     async for frames in log:
                         yield frames
                 return
-            except NoSuchContainer:
-                # The log may have been saved, and the container removed, since the check above.
-                if not self._options.saved:
-                    raise
         if (saved := self._saved.get(self.task_id)) is None:
             raise NoSuchContainer(self._container)
         self._has_read_saved = True

@@ -19,7 +19,7 @@ from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types import NodeDescription
+from pyswarm.common.types import NodeDescription, Task
 
 
 class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -42,6 +42,8 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     metrics: AgentMetrics
     describe: Callable[[], NodeDescription]
     wait_engine: Callable[[], Awaitable[None]]
+    #: Returns the task that holds the anonymous volumes of a task's replica, if it has ended on this host.
+    ended_holder: Callable[[Task], Task | None]
     on_status: Callable[[str], None]
     on_forgotten: Callable[[str], None]
     #: The socket that containers see in place of Docker's.

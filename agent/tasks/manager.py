@@ -140,6 +140,7 @@ class TaskManager(TaskDriver):
             pruned=self._steps.is_pruned,
             overdue=until_s is not None and self._context.clock.monotonic() >= until_s,
             evicted=self._watches.disk.exceeded_bytes > 0 or transitions.was_evicted(self.record.status),
+            is_left_behind=self.task.unnamed_volumes is not None and self.task.unnamed_volumes.is_left_behind,
             awaits_attach=self._awaits_attach,
             awaits_network=self._context.shared_networks.state_for(self.task) is not NetworkState.UP,
         )

@@ -10,6 +10,7 @@ from pyswarm.agent.engine import (
     ContainerInfo,
     EngineError,
     EngineUnavailable,
+    LocalImage,
     NoSuchContainer,
     NoSuchNetwork,
 )
@@ -55,12 +56,18 @@ class ContainerSteps:
         self._timer = timer
         #: Whether the agent's own request to start the container is under way.
         self.is_starting = False
-        #: Whether a prune has taken the container or one of its networks, so that the task is prepared again.
+        #: Whether the task is prepared again, because a prune has taken the container or one of its networks, or
+        #: because the container needs other volumes.
         self.is_pruned = False
         self.is_removed = False
         self._recreations = 0
         #: The container that this process has created and not started yet.
         self._created: ContainerInfo | None = None
+        #: The finished search for the image of that container.
+        self._provided: asyncio.Future[LocalImage | None] | None = None
+        #: The same search, while the container is created again for its volumes. Another pull would prolong the
+        #: replica's outage, and could bring another image than the one that was examined.
+        self._image_to_keep: asyncio.Future[LocalImage | None] | None = None
 
     @property
     def _task(self) -> Task:
@@ -151,7 +158,8 @@ class ContainerSteps:
         """
         task, context = self._task, self._context
         context.networks.use(task)
-        providing = asyncio.ensure_future(context.images.provide(task, self._note))
+        providing = self._image_to_keep or asyncio.ensure_future(context.images.provide(task, self._note))
+        self._image_to_keep = None
         with self._timer.paused():
             if not await self.unless_ended(providing):
                 return
@@ -165,7 +173,7 @@ class ContainerSteps:
         if task.replaces:
             # The managers choose the order of the update as soon as the task is ready.
             self._observer.traits = traits_of(self._task, await context.engine.inspect(task.container_name))
-        self._created, self.is_pruned = container, False
+        self._created, self._provided, self.is_pruned = container, providing, False
         self._observer.is_outdated = False
         self._enter(TaskState.READY, container)
         await self._observer.report_image_port()
@@ -179,8 +187,14 @@ class ContainerSteps:
         self._driver.set_status(transitions.noted(self._status, remark))
 
     async def _start(self) -> None:
-        """Starts the task's container, unless it was started before, and updates the task's status."""
-        name = self._task.container_name
+        """Starts the task's container, unless it was started before, and updates the task's status. If the task
+        takes over anonymous volumes, it has the loop prepare the task with these volumes first.
+        """
+        name, holder = self._task.container_name, self._context.ended_holder(self._task)
+        if holder is not None and await self._image_volumes.take_over(holder):
+            await self._context.engine.remove(name, with_volumes=True)
+            self.is_pruned, self._image_to_keep = True, self._provided
+            return
         created, self._created = self._created, None
         container = created or await self._context.engine.inspect(name)
         self._context.networks.introduce(self._task, container)

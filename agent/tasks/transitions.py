@@ -20,8 +20,8 @@ STARTING and RUNNING, and then one of the final states. The rules for such a tas
 - A task is COMPLETE only if its container exited by itself with code 0. It is SHUTDOWN if it ends because it was
   told to, unless it was out of service. An error that ends it makes it REJECTED before STARTING, and FAILED from
   then on.
-- Unless the task was stopped for its disk usage, its container is kept until the managers remove the task or mark
-  it for removal.
+- Unless the task was stopped for its disk usage, its container is kept until the managers remove the task, mark it
+  for removal, or mark its anonymous volumes as left behind.
 """
 
 from collections.abc import Sequence
@@ -94,6 +94,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     - ``overdue``: the time is over in which the managers could end such a task, or the engine could report.
     - ``pruned``: the container has to be created again, because it or its network was removed before its start.
     - ``evicted``: the container was found above its disk limit.
+    - ``is_left_behind``: the container has volumes that are to go into the trash.
     - ``awaits_attach``: the task must not start yet, because no client has attached to its container.
     - ``awaits_network``: the task must not start, because the task whose network namespace it shares is not up.
     """
@@ -109,6 +110,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     overdue: bool = False
     pruned: bool = False
     evicted: bool = False
+    is_left_behind: bool = False
     awaits_attach: bool = False
     awaits_network: bool = False
 
@@ -156,9 +158,9 @@ def next_step(situation: Situation) -> TaskStep:
 
 def _cleanup_step(situation: Situation) -> TaskStep:
     """Returns the next step for a task that has ended: remove its container, forget the task, or wait."""
-    # Only its removal frees the disk space of an evicted container.
-    unwanted = situation.dropped or situation.desired is TaskState.REMOVE or situation.evicted
-    if unwanted and not situation.removed:
+    unwanted = situation.dropped or situation.desired is TaskState.REMOVE
+    # Only its removal frees the disk space of an evicted container, and the volumes that are left behind.
+    if (unwanted or situation.evicted or situation.is_left_behind) and not situation.removed:
         return TaskStep(StepKind.REMOVE)
     return TaskStep(StepKind.FORGET if situation.dropped else StepKind.WAIT)
 

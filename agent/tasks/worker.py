@@ -40,6 +40,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
+from pyswarm.common.docker.unnamed_data import holder_among
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -131,6 +132,7 @@ class Worker:
             metrics=metrics,
             describe=describe,
             wait_engine=self._wait_engine,
+            ended_holder=self._ended_holder,
             on_status=self._status_changed,
             on_forgotten=self._forgotten,
             swarm_socket=swarm_socket,
@@ -536,6 +538,11 @@ class Worker:
         return True
 
     # --- from the task managers ---
+
+    def _ended_holder(self, task: Task) -> Task | None:
+        others = (manager.task for manager in self._managers.values() if manager.task.id != task.id)
+        holder = holder_among(t for t in others if (t.service_id, t.slot) == (task.service_id, task.slot))
+        return holder if holder is not None and self._managers[holder.id].state.ended else None
 
     def _status_changed(self, task_id: str) -> None:
         manager = self._managers[task_id]

@@ -107,6 +107,7 @@ def start(rig: Rig, kind: str, *flags: str, name: str = "") -> RunningTask:
     name = name or kind
     mount = f"--mount=type=bind,source={template(rig)},target=/template"
     options = (mount, "--stop-signal=SIGINT", f"--stop-grace-period={TIMEOUT_S:.0f}s", "--no-resolve-image")
+    flags = (*flags, "--label=pyswarm.path./template=exclude")
     task = rig.start(
         name, kind, 2 * rig.size_bytes + _WAL_BYTES, *flags, *options, debian_image.NAME, "sh", "-ec", SERVE
     )

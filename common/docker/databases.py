@@ -1,17 +1,17 @@
 """Where the common database servers keep their data, and which mounts hold it. Pure.
 
-A Compose project keeps all its data. Of the other services, a replicated service keeps the data of a known
+A Compose project keeps all its data. Of the other services, a replicated service waits for the data of a known
 database even in an anonymous volume or a bind mount, unless a label declares that data a cache.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.image_volumes import added_volumes, clean_path, is_cache, mounted_paths, without_volumes
-from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.image_volumes import added_volumes, clean_path, mounted_paths, without_volumes
+from pyswarm.common.docker.unnamed_data import is_anonymous_on_disk
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import ContainerSpec, Mount, ServiceSpec, Task
@@ -57,31 +57,6 @@ def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
     """Returns the innermost of a container's mounts that contains ``path``, or None."""
     above = [mount for mount in container.mounts if PurePosixPath(path).is_relative_to(clean_path(mount.target))]
     return max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
-
-
-def keeps_database(spec: ServiceSpec) -> bool:
-    """Returns whether a service outside Compose projects keeps the anonymous volumes and the bind mounts in which
-    it has a known database's data. Returns False for a project's service, which needs no such exception.
-    """
-    is_replicated = not (spec.mode.is_global or spec.mode.is_job)
-    return is_replicated and _may_keep(spec.labels, spec.task_template.container_spec)
-
-
-def task_keeps_database(task: Task) -> bool:
-    """Returns what ``keeps_database`` returns for the service as it was when the task was created."""
-    is_replicated = bool(task.slot) and task.job_iteration is None
-    return is_replicated and _may_keep(task.service_labels, task.spec.container_spec)
-
-
-def _may_keep(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
-    return PROJECT_LABEL not in service_labels and not is_cache(service_labels, container)
-
-
-def is_anonymous_on_disk(mount: Mount) -> bool:
-    """Returns whether a mount is an anonymous volume that the engine creates as a new directory on its host."""
-    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-    is_elsewhere = is_off_host_disk(driver) or bool(local_options(mount).get("device"))
-    return mount.type == "volume" and not mount.source and not is_elsewhere
 
 
 def anonymous_database_paths(container: ContainerSpec, volume_paths: Iterable[str]) -> set[str]:

@@ -4,7 +4,8 @@ A task's node reads from the image which volumes it declares. The node gives eac
 that were written to. The managers remember these, and add their mounts to the later tasks of the same replica. The
 mounts are added only to the specs of tasks, and not to the service's own spec.
 
-Outside Compose projects, the engine names these volumes, and ``databases.py`` says which of them are remembered.
+Outside Compose projects, the engine names these volumes. ``databases.py`` and ``unnamed_data.py`` say how they are
+kept.
 """
 
 import hashlib
@@ -110,7 +111,7 @@ def keeps_image_volumes(service_labels: Mapping[str, str], container: ContainerS
 
 def is_cache(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
     """Returns whether a label of the service or its container declares the volumes of its image to be a cache,
-    whose data may be lost. Outside Compose projects, the label also covers a known database's bind mounts.
+    whose data may be lost. Outside Compose projects, the label also covers the service's bind mounts.
     """
     return "cache" in (service_labels.get(IMAGE_VOLUMES_LABEL), container.labels.get(IMAGE_VOLUMES_LABEL))
 

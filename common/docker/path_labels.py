@@ -1,4 +1,4 @@
-"""The label ``pyswarm.path.TARGET`` of a service in a Compose file. It says how the swarm treats the host's path
+"""The label ``pyswarm.path.TARGET`` of a service. It says how the swarm treats the host's path
 that is mounted at TARGET: for example, the swarm backs up and recovers the path (``include``), leaves it alone
 (``exclude``), or treats its data as disposable (``cache=true``). Pure.
 """

@@ -120,7 +120,7 @@ class TrashEntry(Object, frozen=True):
     #: The managers fill in the node.
     node_id: str = ""
     hostname: str = ""
-    #: In a list for clients: the service and mount of an anonymous volume.
+    #: The replica and mount of an anonymous volume. The managers fill it in for a volume that had a record.
     display_name: str = ""
     #: In a list for clients: the reference to all that was deleted with the entry, while the trash has all of it.
     deletion: str = ""

@@ -2,13 +2,13 @@
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, TaskCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import Domain, DomainTarget
 from pyswarm.common.types.node import GenericResource
@@ -116,7 +116,7 @@ class TaskStatus(Object, frozen=True):
     is_out_of_service: bool = msgspec.field(default=False, name="Unhealthy")
     #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
     image_port: int = 0
-    #: By path, the volumes of its image that have data. Managers record these as volumes, not in the status.
+    #: By path, the volumes of its image that have data. Managers record these outside the status.
     image_volumes: dict[str, str] = {}
     #: None until its node has reported them.
     traits: ContainerTraits | None = None
@@ -225,6 +225,20 @@ class PastFailure(Object, frozen=True):
     status: TaskStatus = TaskStatus()
 
 
+class UnnamedVolumes(Object, frozen=True):
+    """The anonymous volumes in which a task outside Compose projects has data, apart from a known database's."""
+
+    #: The volumes' names, by their paths in the container. Once they are left behind, only those that the replica
+    #: has lost.
+    names: dict[str, str] = {}
+    #: Whether the task has taken over volumes from an earlier task.
+    is_reused: bool = False
+    #: How many tasks in a row have failed to start on the reused volumes. It includes this task once it has ended.
+    failed_starts: int = 0
+    #: Whether the replica has gone on without the volumes, so that the task's node moves them into its trash.
+    is_left_behind: bool = False
+
+
 class Task(Object, frozen=True):
     """The stored record of a task, which is one attempt to run one container of a service. A task without a
     service only holds the address of a user's standalone container on an overlay network.
@@ -304,9 +318,11 @@ class Task(Object, frozen=True):
     may_complete: bool = False
     #: Since when the slot has waited for a node, if the task replaces a task that had no node.
     needed_since: datetime | None = None
-    #: For each mount with a known database's data on which the task's node has reported, by the mount's source:
-    #: whether the data is on a file server.
+    #: For each mount with a known database's data or a path to record on which the task's node has reported, by
+    #: the mount's source: whether the data is on a file server.
     is_on_file_server: dict[str, bool] = {}
+    #: None until the task's node has reported data in such a volume.
+    unnamed_volumes: Annotated[UnnamedVolumes | None, Since(11)] = None
 
     def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
         """Returns the task with another stop reason, and with that reason's cause."""

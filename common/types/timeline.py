@@ -28,6 +28,8 @@ class TimelineKind(StrEnum):
     #: A failover or a restore.
     RECOVERY = "recovery"
     FAILED_BACKUP = "failed-backup"
+    #: A replica has gone on without an anonymous volume that has data.
+    LEFT_DATA = "left-data"
     #: A problem of the status.
     PROBLEM = "problem"
     #: The leader's clock was set back. The entry only keeps the other entries in order, and has no line.

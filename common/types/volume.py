@@ -41,6 +41,12 @@ class ImageMount(Object, frozen=True):
     #: service has brought from Docker Swarm. No later service outside a Compose project gets such a volume.
     service_id: str = ""
 
+    @property
+    def display_name(self) -> str:
+        """What texts call the volume, such as ``shop_redis: /data``, or ``shop_redis.2: /data`` for replica 2."""
+        replica = f".{self.slot}" if self.slot > 1 else ""
+        return f"{self.service_name}{replica}: {self.target}"
+
 
 class VolumeSpec(Object, frozen=True):
     """The name, driver, options and labels with which a volume was created on its host."""

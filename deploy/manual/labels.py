@@ -155,7 +155,7 @@ _DESCRIPTIONS = {
     _PATH_LABEL: LabelDescription(
         "`include`, `exclude`, `cache=true`, or options such as `backup-every=1d`",
         "Writable paths are backed up",
-        "In a Compose project, sets the backups of the host's path that is mounted at `TARGET`",
+        "Sets the backups of the host's path that is mounted at `TARGET`",
         "paths.md#the-label",
     ),
     "pyswarm.size": LabelDescription(

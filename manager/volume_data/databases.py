@@ -1,9 +1,11 @@
-"""Runs the leader's loop that looks after the data of known databases.
+"""Runs the leader's loop that looks after the data of known databases, and after the paths of other services
+outside Compose projects whose constraints name one host.
 
 1. The node of each running database is asked whether the data is on a file server, and the task keeps the answer
    for ``volume_records/shared_databases.py``.
 2. Outside Compose projects, a host path on a local file system is then recorded. From then on, the replica stays
-   with the path. The path gets backups, unless it is left out (``common/docker/host_paths.py``).
+   with the path. The path gets backups, unless it is left out (``common/docker/host_paths.py``). The paths on a
+   named host (``volume_records/plain_paths.py``) are recorded in the same way, unless they are left out.
 3. The anonymous volume of a removed service's database goes into the trash of its host, once its tasks have ended.
 
 ``volume_records/image_volumes.py`` records the anonymous volumes, which the tasks' nodes report by themselves.
@@ -15,16 +17,16 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import keeps_database
 from pyswarm.common.docker.host_paths import may_hold_data, why_left_out
-from pyswarm.common.docker.recorded_paths import bound_path, innermost, source_of
+from pyswarm.common.docker.recorded_paths import PathUse, bound_path, innermost, source_of
+from pyswarm.common.docker.unnamed_data import keeps_unnamed_data
 from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.colocation import follows
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Mount, Service, Task, Volume, VolumeInfo, VolumeQuery
+from pyswarm.common.types import Mount, Service, ServiceSpec, Task, Volume, VolumeInfo, VolumeQuery
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
@@ -41,9 +43,11 @@ from pyswarm.manager.resources.volume_records.paths import (
     tasks_with_new_paths,
     with_paths,
 )
+from pyswarm.manager.resources.volume_records.plain_paths import recordable_paths
 from pyswarm.manager.resources.volume_records.presence import by_volume_id
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.replacement import replace_outdated
+from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.volume_data.operations.steps import running_on, unfinished
 from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES, REMOVE_VOLUME
 
@@ -82,7 +86,7 @@ class DatabaseKeeper(StoreLoop):
         new = event.new
         if isinstance(new, Task) and _may_have_paths(new):
             self._due.add(new.id)
-        elif isinstance(new, Service) and any(lasting_databases(new.spec.task_template.container_spec)):
+        elif isinstance(new, Service) and _may_record_paths(new):
             self._due |= {task.id for task in self.store.view.tasks.by_service(new.id)}
         elif isinstance(new, Volume) and new.is_discarded:
             self._has_discarded = True
@@ -170,17 +174,28 @@ def _may_have_paths(task: Task) -> bool:
     return bool(task.spec.container_spec.mounts) and task.is_wanted and not task.status.state.ended
 
 
-def _database_service(view: View, task: Task) -> Service | None:
-    """Returns the service of a task that is to run, if the service stays with a known database's paths."""
+def _may_record_paths(service: Service) -> bool:
+    spec = service.spec
+    return any(lasting_databases(spec.task_template.container_spec)) or bool(_paths_of_named_host(spec))
+
+
+def _paths_of_named_host(spec: ServiceSpec) -> dict[str, PathUse]:
+    """Returns the ``recordable_paths`` of a service whose constraints name one host, and otherwise nothing."""
+    parsed = constraints.readable(spec.task_template.placement.constraints) or ()
+    return recordable_paths(spec) if any(constraint.names_one_host for constraint in parsed) else {}
+
+
+def _following_service(view: View, task: Task) -> Service | None:
+    """Returns the service of a task that is to run, if the service stays with its recorded paths."""
     service = view.services.get(task.service_id)
     if service is None or not _may_have_paths(task):
         return None
-    return service if keeps_database(service.spec) and follows(service.spec.pyswarm) else None
+    return service if keeps_unnamed_data(service.spec) and follows(service.spec.pyswarm) else None
 
 
 def _has_missed_paths(view: View, task: Task) -> bool:
-    """Returns whether a database's task that has yet to start lacks recorded paths of its service."""
-    service = _database_service(view, task)
+    """Returns whether a task that has yet to start lacks recorded paths of its service."""
+    service = _following_service(view, task)
     return service is not None and not task.status.has_process and task.paths != service.paths
 
 
@@ -210,13 +225,17 @@ class Reports(NamedTuple):
 
 
 def _unsettled_mounts(view: View, task: Task) -> list[Mount]:
-    """Returns the mounts with a known database's data about which a running task's node is to be asked: those on
-    which it has not reported, and the local host paths that are yet to be recorded for the task's slot.
+    """Returns the mounts about which a running task's node is to be asked. They have a known database's data, or
+    are paths of a named host: those on which the node has not reported, and the local host paths that are yet to
+    be recorded for the task's slot.
     """
     if not _may_have_paths(task) or not task.status.has_process:
         return []
     unsettled = []
-    for mount, _ in lasting_databases(task.spec.container_spec):
+    databases = [mount for mount, _ in lasting_databases(task.spec.container_spec)]
+    others = [mount for mount in _mounts_on_named_host(view, task) if mount not in databases]
+    # An outer path comes first, because its record also stands for the paths inside it.
+    for mount in sorted((*databases, *others), key=source_of):
         is_shared = task.is_on_file_server.get(lasting_source(mount))
         if is_shared is None:
             if path_of(task, mount) or volume_name(task, mount):
@@ -226,9 +245,21 @@ def _unsettled_mounts(view: View, task: Task) -> list[Mount]:
     return unsettled
 
 
+def _mounts_on_named_host(view: View, task: Task) -> list[Mount]:
+    """Returns the task's mounts of paths with data, if the task is on the one host that its service names."""
+    service, node = _following_service(view, task), view.nodes.get(task.node_id)
+    if service is None or node is None or not (uses := _paths_of_named_host(service.spec)):
+        return []
+    # The task of an earlier spec may still run on another host.
+    if not constraints.fits(constraints.readable(service.spec.task_template.placement.constraints), node):
+        return []
+    written = {path for path, use in uses.items() if use.is_written}
+    return [mount for mount in task.spec.container_spec.mounts if source_of(mount) in written]
+
+
 def _is_unrecorded(view: View, task: Task, path: str) -> bool:
-    """Returns whether a database's slot is to stay with a local host path, and has no claim on the path yet."""
-    if not path or not may_hold_data(path) or _database_service(view, task) is None:
+    """Returns whether a task's slot is to stay with a local host path, and has no claim on the path yet."""
+    if not path or not may_hold_data(path) or _following_service(view, task) is None:
         return False
     claimed = [name for name, record in paths_on(view, task.node_id).items() if _is_claimed_by(task, record)]
     return not innermost(claimed, path)
@@ -249,6 +280,7 @@ def store_reports(tx: Transaction, task_id: str, reports: Reports) -> bool:
     if task is None:
         return True
     is_settled, found = True, dict(task.is_on_file_server)
+    databases = [mount for mount, _ in lasting_databases(task.spec.container_spec)]
     for mount in _unsettled_mounts(view, task):
         is_shared, path = reports.is_on_file_server(task, mount), path_of(task, mount)
         if is_shared is None:
@@ -256,7 +288,9 @@ def store_reports(tx: Transaction, task_id: str, reports: Reports) -> bool:
             continue
         found[lasting_source(mount)] = is_shared
         if path and not is_shared:
-            is_settled &= _record_path(tx, task, path, reports.paths[volume_id(task.node_id, path)])
+            info = reports.paths[volume_id(task.node_id, path)]
+            if mount in databases or not info.left_out:
+                is_settled &= _record_path(tx, task, path, info)
     if found != task.is_on_file_server:
         tx.update(replace(view.tasks.find(task_id), is_on_file_server=found))
     return is_settled
@@ -271,7 +305,7 @@ def _record_path(tx: Transaction, task: Task, path: str, info: PathInfo) -> bool
         if running_on(view, record_id) is not None:
             return False
         claim_path(tx, task, path, info)
-        # Whatever was left at the path earlier is this database's data now.
+        # Whatever was left at the path earlier is this service's data now.
         for volume, copy in outdated_on(view, task.node_id, path):
             forget_copy(tx, volume.uid, copy)
         _pass_on_paths(tx, task)

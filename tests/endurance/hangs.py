@@ -106,7 +106,7 @@ def _unkillable_container(swarm: Cluster, host: str) -> Iterator[None]:
     with ExitStack() as cleanup:
         cleanup.callback(_run, "umount", "--lazy", disk)
         options = (f"--constraint=node.hostname=={host}", f"--mount=type=bind,src={disk},dst=/disk")
-        pyswarm(swarm, *_CREATE, f"--name={_UNKILLABLE}", *options, *_WRITER)
+        pyswarm(swarm, *_CREATE, f"--name={_UNKILLABLE}", "--label=pyswarm.path./disk=exclude", *options, *_WRITER)
         swarm.wait_running(_UNKILLABLE, 1, _STEP_TIMEOUT_S)
         with _frozen(disk):
             yield

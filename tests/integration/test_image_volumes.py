@@ -61,12 +61,13 @@ async def test_only_the_volume_with_data_outlives_its_container(
     [
         ((), {}, "/var/lib/mysql", ["precious"]),
         (("PGDATA=/data/pg",), {}, "/data", ["precious"]),  # in a VOLUME of the image
-        ((), {}, "/data", []),
+        ((), {}, "/data", ["precious"]),
+        ((), {}, "/tmp", []),
         ((), {IMAGE_VOLUMES_LABEL: "cache"}, "/var/lib/mysql", []),
     ],
-    ids=["mount", "image", "unwritten", "cache"],
+    ids=["mount", "image", "no-database", "unwritten", "cache"],
 )
-async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
+async def test_only_an_anonymous_volume_with_data_goes_into_the_trash(
     dockerd: Dockerd,
     tmp_path: Path,
     task: Task,
@@ -101,7 +102,7 @@ async def test_only_an_anonymous_volume_with_a_database_goes_into_the_trash(
 async def test_a_database_outside_a_project_reports_its_volume_which_stays_once_it_is_recorded(
     engine: DockerEngine, dockerd: Dockerd, task: Task
 ) -> None:
-    command = ("sh", "-c", "echo precious > /data/row; echo other > /bin/other")
+    command = ("sh", "-c", "echo precious > /data/row")
     container = replace(task.spec.container_spec, env=("PGDATA=/data/pg",), command=command, args=())
     task = replace(task, service_labels={}, spec=replace(task.spec, container_spec=container))
     before = {volume.name for volume in await engine.volumes()}

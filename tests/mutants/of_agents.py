@@ -51,8 +51,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "evicted-container-kept",
         "the disk space of an evicted task is freed",
         "_cleanup_step",
-        "TaskState.REMOVE or situation.evicted",
-        "TaskState.REMOVE",
+        " or situation.evicted",
+        "",
         "component/agent/tasks/test_disk_limit.py::test_a_task_above_its_limit_is_evicted_and_its_container_removed",
     ),
     safeguard(

@@ -1,11 +1,15 @@
-"""Safeguards of the data in the volumes of a project's images, and of a known database's data outside projects."""
+"""Safeguards of the data in the volumes of a project's images, and of unnamed data outside projects."""
 
 from safeguard import Mutant, safeguard
 
 _MANAGERS = "component/manager/resources/volume_records/test_image_volumes.py"
-_ANONYMOUS = "integration/test_image_volumes.py::test_only_an_anonymous_volume_with_a_database_goes_into_the_trash"
+_ANONYMOUS = "integration/test_image_volumes.py::test_only_an_anonymous_volume_with_data_goes_into_the_trash"
 _DATABASES = "component/manager/volume_data/test_databases.py"
 _OUTSIDE = "integration/test_image_volumes.py::test_a_database_outside_a_project"
+_UNNAMED = "component/manager/volume_data/test_unnamed_data.py"
+_KEEPS = f"{_UNNAMED}::test_a_replica_keeps_its_host_and_its_data_through_updates_and_restarts"
+_RETURNED = f"{_UNNAMED}::test_a_task_waits_for_its_former_task_on_a_host_that_has_returned"
+_TAKES_OVER = "integration/test_unnamed_volumes.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -19,8 +23,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "image-volume-of-any-name",
         "a node reports only volumes that were made for its task",
-        "_may_record",
-        " or not is_made_for(task, path, name)",
+        "is_plausible",
+        " and is_made_for(task, path, name)",
         "",
         f"{_MANAGERS}::test_nothing_is_recorded_for_a_stack_a_cache_or_another_name",
     ),
@@ -35,8 +39,8 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "anonymous-database-deleted",
         "an anonymous volume with a database goes into the trash",
-        "TaskVolumes.remove_anonymous",
-        "Why.LEFT_BY_TASK if is_database else Why.REDUNDANT",
+        "TaskVolumes.trash_anonymous",
+        "Why.LEFT_BY_TASK",
         "Why.REDUNDANT",
         _ANONYMOUS,
     ),
@@ -60,7 +64,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "database-path-not-followed",
         "a known database's later tasks stay with its recorded path",
         "_paths_outside_project",
-        "if keeps_database(service.spec):",
+        "if keeps_unnamed_data(service.spec):",
         "if False:",
         f"{_DATABASES}::test_a_database_stays_with_its_data_and_fails_over_from_its_default_backup",
     ),
@@ -132,8 +136,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "recorded-database-volume-removed",
         "a database's recorded volume outlives the container for which the engine made it",
         "ImageVolumes._remove_with_anonymous",
-        "bool(databases or added_volumes(task.spec))",
-        "bool(databases)",
+        "bool(databases or held or added_volumes(task.spec))",
+        "bool(databases or held)",
         f"{_OUTSIDE}_reports_its_volume_which_stays_once_it_is_recorded",
     ),
     safeguard(
@@ -143,5 +147,133 @@ MUTANTS: tuple[Mutant, ...] = (
         "require_database_in_place(task, declared_volumes(image.content), declared_variables(image.content))",
         "pass",
         f"{_OUTSIDE}_is_refused_an_image_that_has_moved_its_volume",
+    ),
+    safeguard(
+        "unnamed-data-not-followed",
+        "a replica stays on the host of its unnamed data",
+        "home_of",
+        'last.node_id if last is not None else ""',
+        '""',
+        _KEEPS,
+    ),
+    safeguard(
+        "unnamed-data-reaped",
+        "the task that stands for unnamed data stays in the history",
+        "plan_reap",
+        "last_with_data(service, kept)",
+        "None",
+        _KEEPS,
+    ),
+    safeguard(
+        "unnamed-data-of-last-moment",
+        "a task that was prepared elsewhere before the first write is replaced",
+        "note_unnamed",
+        "if is_first_write else",
+        "if False else",
+        f"{_UNNAMED}::test_a_replica_that_first_writes_when_it_stops_keeps_its_data",
+    ),
+    safeguard(
+        "unnamed-data-of-stopping-task",
+        "a task waits for the stopping task that holds its volumes",
+        "_stopping_holder",
+        "if holder is None or",
+        "if True or",
+        _RETURNED,
+    ),
+    safeguard(
+        "unnamed-data-without-room",
+        "a task waits for the room of its former task",
+        "_fits_after_stops",
+        "if is_of_slot and",
+        "if False and",
+        _RETURNED,
+    ),
+    safeguard(
+        "unnamed-data-lost-to-crashes",
+        "a task that has run for long has not failed to start",
+        "has_failed_to_start",
+        " < _START_S",
+        " >= 0",
+        f"{_UNNAMED}::test_crashes_of_tasks_that_have_run_for_long_cost_no_data",
+    ),
+    safeguard(
+        "unnamed-data-lost-to-fix",
+        "failed starts do not count against a corrected spec",
+        "reusable_volumes",
+        " and holder.spec_version == task.spec_version",
+        "",
+        f"{_UNNAMED}::test_an_update_after_three_failed_starts_gets_the_data",
+    ),
+    safeguard(
+        "reused-volume-deleted",
+        "a reused volume has data, whether or not its task writes",
+        "ImageVolumes._has_data",
+        "self._keeps_unnamed_data and mount.is_named",
+        "False",
+        _TAKES_OVER,
+    ),
+    safeguard(
+        "largest-left-volume-deleted",
+        "the trash keeps the largest volume of a replica",
+        "_superseded_ids",
+        " if entry is not largest",
+        "",
+        "component/agent/volumes/test_trash.py::test_of_each_replica_only_the_newest_and_the_largest_volume_stay",
+    ),
+    safeguard(
+        "named-host-path-unrecorded",
+        "the paths on a named host are recorded",
+        "_mounts_on_named_host",
+        "if use.is_written",
+        "if False",
+        f"{_UNNAMED}::test_a_path_on_a_named_host_is_backed_up_and_fails_over",
+    ),
+    safeguard(
+        "former-host-path-recorded",
+        "only the named host has a service's paths recorded",
+        "_mounts_on_named_host",
+        "if not constraints.fits(",
+        "if False and not constraints.fits(",
+        f"{_UNNAMED}::test_the_host_that_a_service_leaves_for_a_named_host_gets_no_record",
+    ),
+    safeguard(
+        "old-code-in-reused-volume",
+        "a new image gets a new volume around a mount",
+        "reusable_volumes",
+        "not (is_new_image and",
+        "not (False and",
+        f"{_UNNAMED}::test_a_task_gets_a_new_volume_where_the_old_volume_would_do_harm",
+    ),
+    safeguard(
+        "image-files-hidden",
+        "a reused volume hides no files of the image",
+        "has_files",
+        "                return True\n",
+        "                return False\n",
+        _TAKES_OVER,
+    ),
+    safeguard(
+        "damaged-volume-reused-forever",
+        "the task after three failed starts gets a new volume",
+        "_with_report",
+        "volumes.failed_starts + 1 if is_counted else 0",
+        "0",
+        f"{_UNNAMED}::test_the_task_after_three_failed_starts_on_a_reused_volume_gets_a_new_volume",
+    ),
+    safeguard(
+        "left-volume-untold",
+        "the timeline says where a replica has left its data",
+        "left_data_entries",
+        "if name not in told:",
+        "if False:",
+        f"{_UNNAMED}::test_the_timeline_leads_to_the_data_that_a_replica_has_left_on_a_lost_host",
+    ),
+    safeguard(
+        "left-volume-unmarked",
+        "a volume that its replica has started without goes into the trash",
+        "_leave_behind",
+        "if lacking and",
+        "if False and",
+        "component/manager/volume_data/test_data_walks.py::test_unnamed_data_is_kept_or_goes_into_the_trash",
     ),
 )

@@ -91,8 +91,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "last-writer-is-remembered",
         "a short task history does not hide that a release has run",
         "plan_reap",
-        "for task in old if task is not writer",
-        "for task in old",
+        "needed = (writer,",
+        "needed = (None,",
         f"{PAUSED}::test_another_replica_counts_if_it_shares_the_data",
     ),
     safeguard(

@@ -79,10 +79,11 @@ class Deletions:
         force: bool = True,
         uid: str = "",
         deletion_id: str = "",
+        display_name: str = "",
         is_released: bool = False,
     ) -> None:
-        """Deletes ``parts`` of a volume. The caller holds the volume's lock. The trash notes ``uid`` and
-        ``deletion_id``.
+        """Deletes ``parts`` of a volume. The caller holds the volume's lock. The trash notes ``uid``,
+        ``deletion_id`` and, for a plain volume, ``display_name``.
 
         Raises VolumeInUse if a container uses the volume, or if DRBD has it and ``is_released`` does not say that
         its resource is down. Without ``force``, raises NotFound for a missing volume.
@@ -102,7 +103,8 @@ class Deletions:
             # The engine's volume comes first, because the engine refuses while a container has it.
             if plan.engine is Disposal.TRASH and found.plain is not None:
                 options = found.listed.options if found.listed is not None else {}
-                await send(found.plain, found.entry_for(found.plain, uid), options=options)
+                entry = replace(found.entry_for(found.plain, uid), display_name=display_name)
+                await send(found.plain, entry, options=options)
             elif plan.engine is Disposal.DELETE:
                 is_ours = self._shelter.has(name) or self._store.has(name)
                 await self._engine.remove_volume(name, force=force or is_ours)

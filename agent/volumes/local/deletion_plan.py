@@ -22,7 +22,7 @@ class Why(enum.Enum):
     NAMED = "named"
     #: The same, after the user has been told that the trash would keep the volume.
     PROMISED = "promised"
-    #: It is the anonymous volume of a removed task's database.
+    #: It is an anonymous volume in which a removed task has left data.
     LEFT_BY_TASK = "left by task"
     #: A user wants no trash, or the volume is a cache.
     PURGED = "purged"

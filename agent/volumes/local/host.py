@@ -271,16 +271,25 @@ class HostVolumes:
         await self._deletions.delete(name, why, parts, is_released=is_released)
 
     async def remove(
-        self, name: str, *, force: bool = False, why: Why = Why.NAMED, uid: str = "", deletion_id: str = ""
+        self,
+        name: str,
+        *,
+        force: bool = False,
+        why: Why = Why.NAMED,
+        uid: str = "",
+        deletion_id: str = "",
+        display_name: str = "",
     ) -> None:
-        """Removes a volume, by default as a user does: into the trash, whose entry notes ``uid``. A DRBD standby
-        copy of that name stays. Raises VolumeInUse if the volume is in use, and NotFound if it is missing and
-        ``force`` is not set.
+        """Removes a volume, by default as a user does: into the trash, whose entry notes ``uid`` and
+        ``display_name``. A DRBD standby copy of that name stays. Raises VolumeInUse if the volume is in use, and
+        NotFound if it is missing and ``force`` is not set.
         """
         await self.upkeep.recovered()
         async with self.store.lock(name):
             parts = Part.PLAIN if self.store.is_replicated(name) else Part.ALL
-            await self._deletions.delete(name, why, parts, force=force, uid=uid, deletion_id=deletion_id)
+            await self._deletions.delete(
+                name, why, parts, force=force, uid=uid, deletion_id=deletion_id, display_name=display_name
+            )
         # A standby is no volume of this host, and goes only when the managers say so.
         if self.store.is_replicated(name) and not self.store.is_incomplete(name):
             async with self.store.replicas.released(name), self.store.lock(name):

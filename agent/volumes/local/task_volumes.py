@@ -4,7 +4,7 @@ bind-mounts pyswarm's fixed-size volumes.
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from msgspec.structs import replace
 
@@ -18,11 +18,11 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import PROJECT_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, source_of
 from pyswarm.common.docker.volume_drivers import local_options
-from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, VolumeInfo
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
-from pyswarm.common.types.volume import TaskVolume
+from pyswarm.common.types.volume import ImageMount, TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import engine_options
@@ -169,12 +169,21 @@ class TaskVolumes:
         async with self._store.lock(name):
             await self._host.delete(name, Why.REDUNDANT, Part.ENGINE)
 
-    async def remove_anonymous(self, name: str, *, is_database: bool) -> None:
-        """Removes an anonymous volume of a task whose container is gone, into the trash if it ``is_database``. If
-        that fails, as on a full disk or while another container has the volume, the volume stays.
+    async def remove_anonymous(self, name: str) -> None:
+        """Deletes an anonymous volume of a task whose container is gone."""
+        await self._remove_anonymous(name, Why.REDUNDANT)
+
+    async def trash_anonymous(self, name: str, mount: ImageMount | None = None) -> None:
+        """Moves an anonymous volume of a task whose container is gone into the trash. Of the volumes with the same
+        ``mount``, the trash keeps only the newest and the largest.
         """
+        await self._remove_anonymous(name, Why.LEFT_BY_TASK, mount.display_name if mount is not None else "")
+
+    async def _remove_anonymous(self, name: str, why: Why, display_name: str = "") -> None:
+        """Removes a volume, which stays if another container has it or the removal fails, as on a full disk."""
         try:
-            await self._host.remove(name, force=True, why=Why.LEFT_BY_TASK if is_database else Why.REDUNDANT)
+            with suppress(VolumeInUse):
+                await self._host.remove(name, force=True, why=why, display_name=display_name)
         except PyswarmError as exc:
             log.warning("the anonymous volume of a removed task stays", volume=name, reason=str(exc))
 

@@ -9,6 +9,7 @@
 4. A disk that is merely short costs no entry younger than ``GRACE_S``. Until the disk is nearly full, older
    entries wait as long, so that the leader can delete redundant backups instead.
 5. Only the entries that would go count as free space.
+6. Of the volumes that the tasks of one replica have left at one path, only the newest and the largest stay.
 
 Any thread may call the methods that are not coroutines.
 """
@@ -448,8 +449,9 @@ class Trash:
                 with Containment("agent.trash-leftovers", FailedObject("volume", str(leftover))):
                     _delete_tree(leftover)
                     self._leftovers.remove(leftover)
+            superseded = _superseded_ids(self._oldest_first())
             for parcel in self._oldest_first():
-                if self._left_s(parcel) <= 0:
+                if self._left_s(parcel) <= 0 or parcel.record.entry.id in superseded:
                     with Containment("agent.trash-expiry", FailedObject("volume", parcel.record.entry.name)):
                         self.purge([parcel.record.entry.id])
             for directory in self._directories():
@@ -489,6 +491,21 @@ def remove_empty_folders(home: Path) -> bool:
         with suppress(FileNotFoundError):
             folder.rmdir()
     return True
+
+
+def _superseded_ids(oldest_first: Iterable[Parcel]) -> set[str]:
+    """Returns the IDs of the measured entries that are neither the newest nor the largest of those that one
+    replica has left at one path. Among equally large entries the oldest stays, as it may precede a crash loop.
+    """
+    by_mount: dict[str, list[TrashEntry]] = {}
+    for _, record in oldest_first:
+        if record.is_left_by_task and record.entry.display_name and record.inodes:
+            by_mount.setdefault(record.entry.display_name, []).append(record.entry)
+    superseded = set()
+    for entries in by_mount.values():
+        largest = max(entries, key=lambda entry: entry.disk_bytes)
+        superseded |= {entry.id for entry in entries[:-1] if entry is not largest}
+    return superseded
 
 
 def _move(source: Path, target: Path, home: Path) -> None:

@@ -49,6 +49,23 @@ def was_written(directory: str, created_s: float, started_s: float, mount_points
     return False
 
 
+def has_files(directory: str, mount_points: Collection[str]) -> bool:
+    """Returns whether the volume in ``directory`` has anything but directories and ``mount_points``, which are
+    relative to ``directory``. A volume that cannot be read counts as having files.
+    """
+    waiting = [""]
+    try:
+        while waiting:
+            path = waiting.pop()
+            if not stat.S_ISDIR(os.lstat(os.path.join(directory, path)).st_mode):
+                return True
+            inside = (posixpath.join(path, name) for name in os.listdir(os.path.join(directory, path)))
+            waiting += [entry for entry in inside if entry not in mount_points]
+    except OSError:
+        return True
+    return False
+
+
 def _parents(path: str) -> list[str]:
     """Returns the directories above a relative path, beginning with the empty path for the top."""
     parts = path.split("/")

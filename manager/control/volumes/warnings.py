@@ -4,11 +4,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import (
-    anonymous_database_paths,
-    is_anonymous_on_disk,
-    keeps_database,
-)
+from pyswarm.common.docker.databases import anonymous_database_paths
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
     clean_path,
@@ -17,7 +13,8 @@ from pyswarm.common.docker.image_volumes import (
     mounted_paths,
 )
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL
-from pyswarm.common.docker.update_order import START_FIRST
+from pyswarm.common.docker.unnamed_data import is_anonymous_on_disk, keeps_unnamed_data
+from pyswarm.common.docker.update_order import START_FIRST, update_order
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import excerpt
@@ -63,7 +60,7 @@ class VolumeWarnings:
         if PROJECT_LABEL in service.spec.labels:
             return [*found, *volume_warnings(service, ()), *_image_volume_warnings(service, declared, written)]
         kept = _brought_paths(self._store.view, service)
-        if keeps_database(service.spec):
+        if keeps_unnamed_data(service.spec):
             kept |= anonymous_database_paths(service.spec.task_template.container_spec, declared)
         return found + volume_warnings(service, declared, kept)
 
@@ -115,7 +112,7 @@ def _brought_paths(view: View, service: Service) -> set[str]:
 
 def volume_warnings(service: Service, image_volumes: Collection[str], kept: Collection[str] = ()) -> list[str]:
     """Returns warnings about a service's anonymous volumes. ``image_volumes`` are the paths that its image
-    declares with ``VOLUME``, and ``kept`` those whose volumes outlast its tasks. Pure.
+    declares with ``VOLUME``, and ``kept`` those whose volumes have records. Pure.
     """
     mounts = service.spec.task_template.container_spec.mounts
     writable = [mount for mount in mounts if mount.type == "volume" and not mount.read_only]
@@ -128,9 +125,15 @@ def volume_warnings(service: Service, image_volumes: Collection[str], kept: Coll
     for mount in writable:
         if is_anonymous_on_disk(mount):
             anonymous[clean_path(mount.target)] = ""
+    if not keeps_unnamed_data(service.spec):
+        risk = "every update and restart replaces it with an empty one"
+    elif update_order(service.spec) == START_FIRST:
+        risk = "it gets no backups, and with the order start-first every update replaces it with an empty one"
+    else:
+        risk = "it gets no backups, and starts empty on another host"
     return [
-        f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: every update and "
-        "restart replaces it with an empty one. To keep the data, mount a named volume at exactly that path"
+        f"service {service.spec.name} has an anonymous volume at {excerpt(path)}{origin}: {risk}. "
+        "To keep the data, mount a named volume at exactly that path"
         for path, origin in [item for item in anonymous.items() if item[0] not in kept][:_MAX_SHOWN]
     ]
 

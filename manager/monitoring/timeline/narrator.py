@@ -30,6 +30,7 @@ from pyswarm.manager.monitoring.timeline.entries import (
     is_repetition,
     recent_entries,
 )
+from pyswarm.manager.monitoring.timeline.left_data import left_data_entries
 from pyswarm.manager.resources.volume_records.ownership import stacks_in
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.volume_data.backups.records import BACKUP, COPY
@@ -68,6 +69,7 @@ def _entries(tx: Transaction, timeline: Timeline, user: str | None) -> Iterator[
     for old, new in tx.changed("task"):
         if isinstance(old, Task) and isinstance(new, Task) and has_crashed(old, new):
             yield crash_entry(tx, timeline, new)
+    yield from left_data_entries(tx, timeline)
     for old, new in tx.changed("service"):
         if isinstance(old, Service) and isinstance(new, Service):
             yield from _failed_update(tx, old, new)

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import anonymous_database_paths, keeps_database
+from pyswarm.common.docker.databases import anonymous_database_paths
 from pyswarm.common.docker.image_volumes import (
     clean_path,
     is_cache,
@@ -14,6 +14,7 @@ from pyswarm.common.docker.image_volumes import (
     without_volumes,
 )
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.unnamed_data import keeps_unnamed_data
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import BackupSpec
@@ -66,7 +67,7 @@ def require_databases_in_use(volumes: Iterable[Volume], changed: Service, presen
     sources = {mount.source for mount in container.mounts}
     new_paths = {clean_path(m.target) for m in container.mounts if m.source}
     new_paths -= {clean_path(mount.target) for mount in before.mounts if mount.source}
-    if not new_paths or not keeps_database(changed.spec):
+    if not new_paths or not keeps_unnamed_data(changed.spec):
         return
     for volume in volumes:
         mount = volume.spec.image_mount

@@ -1,6 +1,7 @@
 """Records the volumes that were made for an image's ``VOLUME`` paths once a task has written to them, and gives
 them to the later tasks of the same service replica (slot). Outside Compose projects, this is done only for the
-anonymous volumes of a known database, and only for as long as the service exists.
+anonymous volumes of a known database, and only for as long as the service exists. ``unnamed_volumes.py`` keeps
+the other anonymous volumes.
 
 From then on such a volume keeps its replica on its node, as a named volume does. This module makes no record for a
 volume that was never written to, so that the volume keeps no task on its node.
@@ -10,7 +11,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import anonymous_database_paths, keeps_database
+from pyswarm.common.docker.databases import anonymous_database_paths
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
     clean_path,
@@ -20,6 +21,7 @@ from pyswarm.common.docker.image_volumes import (
     without_volumes,
 )
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.unnamed_data import keeps_unnamed_data
 from pyswarm.common.types import Service, Task, Volume
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.consensus.state import Transaction, View
@@ -77,7 +79,7 @@ def _kept_paths(tx: Transaction, task: Task, service: Service | None, written: C
     labels = service.spec.labels if service is not None else task.service_labels
     if keeps_image_volumes(labels, task.spec.container_spec):
         return written
-    if service is None or service.id != task.service_id or not keeps_database(service.spec):
+    if service is None or service.id != task.service_id or not keeps_unnamed_data(service.spec):
         return ()
     return anonymous_database_paths(without_volumes(task.spec).container_spec, written)
 
@@ -133,9 +135,15 @@ def _may_record(view: View, task: Task, path: str, name: str) -> bool:
     if added_volumes(task.spec).get(path) == name:
         # The volume was removed while the task waited, and has been made again.
         return record is not None
-    if path != clean_path(path) or path == "/" or len(path) > MAX_PATH_CHARS or not is_made_for(task, path, name):
+    if not is_plausible(task, path, name):
         return False
     return not any(other.claims or other.node_id != task.node_id for other in volumes_named(view, name))
+
+
+def is_plausible(task: Task, path: str, name: str) -> bool:
+    """Returns whether a volume that a node reports at ``path`` can have been made for the task."""
+    is_valid = path == clean_path(path) and path != "/" and len(path) <= MAX_PATH_CHARS
+    return is_valid and is_made_for(task, path, name)
 
 
 def _record(tx: Transaction, task: Task, service: Service | None, path: str, name: str) -> None:

@@ -18,10 +18,7 @@ from pyswarm.manager.consensus.state import View
 def display_name(view: View, volume: Volume) -> str:
     """Returns what a text calls the volume."""
     mount = volume.spec.image_mount or _anonymous_mount(view, volume)
-    if mount is None:
-        return volume.spec.name
-    replica = f".{mount.slot}" if mount.slot > 1 else ""
-    return f"{mount.service_name}{replica}: {mount.target}"
+    return volume.spec.name if mount is None else mount.display_name
 
 
 def with_display_names(view: View, refs: str) -> str:

@@ -8,6 +8,8 @@ keeps a path like a volume: it can back the path up, and keeps tasks on its host
   the written paths inside it have records of their own.
 - Outside projects, no label is needed. A known database's path is recorded once the database runs there, and any
   path that a service brings from Docker Swarm is recorded in the takeover. Each replica has a path of its own.
+- So are the paths of a service whose constraints name one host (``plain_paths.py``). The service keeps them if the
+  constraint is removed, as it has to be for a failover.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -15,7 +17,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.databases import database_mounts, keeps_database
+from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.image_volumes import is_cache
 from pyswarm.common.docker.labels import PROJECT_LABEL
@@ -29,9 +31,10 @@ from pyswarm.common.docker.recorded_paths import (
     is_within,
     source_of,
 )
+from pyswarm.common.docker.unnamed_data import keeps_unnamed_data
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
-from pyswarm.common.services.colocation import follows_by_name
+from pyswarm.common.services.colocation import follows, follows_by_name
 from pyswarm.common.types import ContainerSpec, Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.copies import SetAsideReason
 from pyswarm.common.types.hosts import PathInfo
@@ -40,7 +43,7 @@ from pyswarm.common.types.volume import Obstacle, VolumeSettings
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
+from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume, volumes_named
 from pyswarm.manager.resources.volume_records.dataset import DataCondition, Dataset
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import (
@@ -51,6 +54,7 @@ from pyswarm.manager.resources.volume_records.mounts import (
     volume_id,
 )
 from pyswarm.manager.resources.volume_records.ownership import with_stacks
+from pyswarm.manager.resources.volume_records.plain_paths import recordable_paths
 from pyswarm.manager.resources.volume_records.presence import as_inspected, with_inner_disks
 from pyswarm.manager.resources.volume_records.removed import remember_removed
 from pyswarm.manager.resources.volume_records.settings import check_settings
@@ -85,8 +89,10 @@ def _database_paths(service: Service, container: ContainerSpec, replicas: int = 
 def _uses_of(spec: ServiceSpec) -> dict[str, PathUse]:
     """Returns how the service uses each host path in its ``PATHS_LABEL`` that the swarm may keep like a volume:
     whether it writes there, and with which volume settings. Paths that it does not mount are left out, so that a
-    label alone gives a service no access.
+    label alone gives a service no access. Outside Compose projects, the service's mounts decide.
     """
+    if PROJECT_LABEL not in spec.labels:
+        return recordable_paths(spec)
     sources = _sources(spec)
     return {path: use for path, use in recordable(spec.labels.get(PATHS_LABEL, "")).items() if path in sources}
 
@@ -124,13 +130,15 @@ def with_paths(tx: Transaction, service: Service) -> Service:
 
 def _paths_outside_project(view: View, service: Service) -> tuple[str, ...]:
     """Returns the recorded paths of a service that is in no Compose project: those with a known database's data,
-    and those that the service has brought from Docker Swarm.
+    those on a host that its constraints name or have named, and those that it has brought from Docker Swarm.
     """
     sources = _sources(service.spec) if service.move_in is TakeoverStage.STARTED else set()
     containers = []
-    if keeps_database(service.spec):
+    if keeps_unnamed_data(service.spec):
         # While an update is paused, the replacement of an old task has the mounts of the previous spec.
-        containers = [spec.task_template.container_spec for spec in (service.spec, service.previous_spec) if spec]
+        specs = [spec for spec in (service.spec, service.previous_spec) if spec]
+        containers = [spec.task_template.container_spec for spec in specs]
+        sources |= {path for spec in specs for path in recordable_paths(spec)}
     if not sources and not any(source_of(mount) for c in containers for mount, _ in database_mounts(c)):
         return ()
     records = [v for v in view.volumes.values() if is_path(v.spec.name) and _is_claimed(v, service.spec.name)]
@@ -254,7 +262,7 @@ def regroup(tx: Transaction, node_id: str) -> bool:
     usable = (DataCondition.INTACT, DataCondition.NOT_MADE)
     settled = {path: v for path, v in records.items() if Dataset(v).condition(view) in usable}
     uses: dict[str, dict[str, PathUse]] = {}
-    for service in filter(follows_by_name, services):
+    for service in (s for s in services if follows_by_name(s) or _has_paths_only_on(view, s, node_id)):
         own = [path for path, volume in settled.items() if _is_claimed(volume, service.spec.name)]
         given = _uses_of(service.spec).items()
         uses[service.spec.name] = {
@@ -273,6 +281,17 @@ def regroup(tx: Transaction, node_id: str) -> bool:
         tx.update(task)
     _forget_bound_volumes(tx, node_id)
     return len(tasks) > _MAX_TASKS
+
+
+def _has_paths_only_on(view: View, service: Service, node_id: str) -> bool:
+    """Returns whether a service outside Compose projects follows its recorded paths, which are all on one node and
+    include those of its first replica. Such paths are kept as a project's are.
+    """
+    if PROJECT_LABEL in service.spec.labels or not follows(service.spec.pyswarm):
+        return False
+    records = (record for path in service.paths for record in volumes_named(view, path))
+    claims = {(v.node_id, c.slot) for v in records for c in v.claims if c.service_id == service.id}
+    return (node_id, 1) in claims and all(claimed_on == node_id for claimed_on, _ in claims)
 
 
 def _is_on_other_node(view: View, service: Service, path: str, node_id: str) -> bool:
@@ -299,7 +318,7 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
         tx.update(_with_claims(outer, (replace(claim, first_task="") for claim in volume.claims)))
         kept: tuple[VolumeClaim, ...] = ()
     else:
-        leaving = {service.spec.name for service in services if _leaves(view, service, path, others)}
+        leaving = {service.spec.name for service in services if _leaves(view, service, volume, others)}
         kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
     # This is the case for replaced data that its user has deleted. Unsent data is backed up only as a step of its
     # return, so its backups do not keep the record.
@@ -334,25 +353,36 @@ def _absorbs(view: View, outer: Volume, inner: Volume) -> bool:
     return any(copy.at > inner.created_at for copy in Dataset(outer).copies(view))
 
 
-def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> bool:
-    """Returns whether the service is to be removed as a user from the record of the host path ``path``.
+def _leaves(view: View, service: Service, record: Volume, others: Iterable[str]) -> bool:
+    """Returns whether the service is to be removed as a user from the record of a host path.
 
     It is if the service has mounts in that path, and each of them is missing from its ``PATHS_LABEL`` or lies in
     one of the ``others``, a recorded path further in. The service stays while it may roll back. It also stays if
-    ``path`` is not among the service's ``paths`` yet, because it was then entered for an update that is still to
+    the path is not among the service's ``paths`` yet, because it was then entered for an update that is still to
     come.
-
-    Outside Compose projects, only a known database leaves, once a label declares its data a cache.
     """
-    spec, container = service.spec, service.spec.task_template.container_spec
-    if PROJECT_LABEL not in spec.labels:
-        has_database = any(is_within(source, path) for source in _database_paths(service, container))
-        return has_database and is_cache(spec.labels, container) and service.move_in is TakeoverStage.NONE
+    path = record.spec.name
+    if PROJECT_LABEL not in service.spec.labels:
+        return _leaves_outside_project(service, record)
     if path not in service.paths or _may_roll_back(view, service):
         return False
     mounted = {source for source in _sources(service.spec) if is_within(source, path)}
     used = mounted & _uses_of(service.spec).keys()
     return bool(mounted) and all(innermost([path, *others], source) != path for source in used)
+
+
+def _leaves_outside_project(service: Service, record: Volume) -> bool:
+    """Returns whether a service outside Compose projects gives up a recorded path that it mounts, for example
+    because a label declares the service a cache or excludes the path. A known database leaves only as a cache.
+    """
+    spec, container, path = service.spec, service.spec.task_template.container_spec, record.spec.name
+    if service.move_in is not TakeoverStage.NONE:
+        return False
+    if any(is_within(source, path) for source in _database_paths(service, container)):
+        return is_cache(spec.labels, container)
+    mounted = {source for source in _sources(spec) if is_within(source, path)}
+    is_user = any(claim.service_id == service.id for claim in record.claims)
+    return is_user and bool(mounted) and mounted.isdisjoint(recordable_paths(spec))
 
 
 def _may_roll_back(view: View, service: Service) -> bool:

@@ -13,7 +13,8 @@ option ``device``, or was never made.
 
 A database also waits until its slot's former task has stopped on the node, and until the database of a removed
 service has stopped on its volume or path. If other hosts may reach its data, it waits for the former writers on
-all nodes (``shared_databases.py``).
+all nodes (``shared_databases.py``). Any other task waits for its slot's former task on the node if that task holds
+anonymous volumes and does not hang, so that it can take the volumes over.
 
 The gate is a second opinion, so it shares the scheduler's predicates in ``locations.py``, but not its search.
 """
@@ -23,6 +24,7 @@ from functools import cached_property
 
 from pyswarm.common.docker.databases import database_mounts
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.unnamed_data import holder_among
 from pyswarm.common.services.colocation import follows, needs_several_hosts
 from pyswarm.common.types import Service, Task, TaskState, Volume, VolumeSpec
 from pyswarm.common.volumes.names import is_path
@@ -72,6 +74,8 @@ class StartGate:
             return ""
         if former := _former_writer(view, service, task, node_id):
             return self._writers.wait_reason(former)
+        if holder := _stopping_holder(view, task, node_id):
+            return f"task {holder.id} has yet to stop, and has the data of this replica"
         if not task.slot or not follows(service.spec.pyswarm):
             return ""
         for spec in specs:
@@ -166,6 +170,16 @@ def _former_writer(view: View, service: Service, task: Task, node_id: str) -> Ta
         if is_stopping and other.node_id == node_id and runs_database(service.spec, other):
             return other
     return None
+
+
+def _stopping_holder(view: View, task: Task, node_id: str) -> Task | None:
+    """Returns the task that holds the anonymous volumes of the same slot, if it is stopping on the node. As in
+    ``_former_writer``, a held task need not wait here.
+    """
+    holder = holder_among(view.tasks.by_slot(task.service_id, task.slot_key))
+    if holder is None or holder.node_id != node_id or task.desired_state is TaskState.READY:
+        return None
+    return None if holder.is_wanted or holder.status.state.ended or holder.status.is_stuck else holder
 
 
 def _sources(service: Service) -> list[str]:

@@ -33,6 +33,7 @@ def relevant(task: Task) -> tuple[object, ...]:
         task.status.has_listened,
         task.status.open_ports,
         task.inherited_ports,
+        task.unnamed_volumes,
     )
 
 

@@ -21,6 +21,7 @@ from pyswarm.manager.consensus.state.retries import PASSING_ERRORS
 from pyswarm.manager.resources.volume_records import note_created, release_rejected
 from pyswarm.manager.resources.volume_records.declared_mounts import record_declared
 from pyswarm.manager.resources.volume_records.image_volumes import record_written
+from pyswarm.manager.resources.volume_records.unnamed_volumes import note_unnamed
 from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 from pyswarm.manager.tasks.dispatcher.macs import networks_with
 from pyswarm.manager.tasks.orchestrator.replacement import replace_outdated
@@ -146,24 +147,8 @@ class StatusWriter:
         def build(tx: Transaction) -> None:
             for task_id, heard in items:
                 task = tx.view.tasks.get(task_id)
-                if task is None or task.status.state.ended:
-                    continue
-                if heard.status.image_volumes:
-                    if outdated := record_written(tx, task, heard.status.image_volumes):
-                        replace_outdated(tx, outdated)
-                    task = tx.view.tasks.find(task_id)
-                reported = heard.status
-                if reported.declared_paths is not None:
-                    record_declared(tx, task, reported.declared_paths)
-                status = next_status(task, reported, tx.now) or task.status
-                networks = networks_with(tx.view, task, heard.macs)
-                if status is task.status and networks == task.networks:
-                    continue
-                tx.update(replace(task, status=status, networks=networks))
-                if status.state is TaskState.REJECTED:
-                    release_rejected(tx, task)
-                elif status.state in _HAS_CONTAINER:
-                    note_created(tx, task)
+                if task is not None and not task.status.state.ended:
+                    _apply(tx, task, heard)
 
         try:
             await self._store.update(build, reason="task status")
@@ -179,6 +164,27 @@ class StatusWriter:
         else:
             for task_id, _ in items:
                 FAILURES.succeeded(_PART, FailedObject("task", task_id))
+
+
+def _apply(tx: Transaction, task: Task, heard: StatusReport) -> None:
+    """Stores a report about a task that has not ended, together with what it says about the task's volumes."""
+    reported = heard.status
+    if reported.image_volumes:
+        if outdated := record_written(tx, task, reported.image_volumes):
+            replace_outdated(tx, outdated)
+        task = tx.view.tasks.find(task.id)
+    if reported.declared_paths is not None:
+        record_declared(tx, task, reported.declared_paths)
+    status = next_status(task, reported, tx.now) or task.status
+    networks = networks_with(tx.view, task, heard.macs)
+    if status is not task.status or networks != task.networks:
+        tx.update(replace(task, status=status, networks=networks))
+        if status.state is TaskState.REJECTED:
+            release_rejected(tx, task)
+        elif status.state in _HAS_CONTAINER:
+            note_created(tx, task)
+    if outdated := note_unnamed(tx, tx.view.tasks.find(task.id), reported.image_volumes):
+        replace_outdated(tx, outdated)
 
 
 def _refusal(task_id: str, error: Exception) -> PyswarmError:

@@ -6,6 +6,7 @@
   ``_of_removed_node`` and ``_too_old`` have the exceptions.
 - During an update, the slot's last task that may have written to a volume or path stays, even if the slot was
   removed. It is the evidence that keeps an earlier release away from that data (``old_settings.py``).
+- The task that stands for a replica's unnamed data stays in the history (``volume_records/unnamed_volumes.py``).
 - A task on a node that is down may still run, so it stays in the store and keeps its address reserved.
 - The task is marked as orphaned when its node is removed, or has been down for a day.
 - Three kinds of task are not orphaned after that day: a container that a user attached to a network, a task that
@@ -22,6 +23,7 @@ from pyswarm.manager.consensus.state.taskhistory import may_have_run
 from pyswarm.manager.resources.volume_records.lasting_data import writes_lasting_data
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.resources.volume_records.shared_databases import outlasts_silence
+from pyswarm.manager.resources.volume_records.unnamed_volumes import last_with_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
@@ -70,7 +72,8 @@ def plan_reap(
             kept.append(task)
     if service is not None and history_limit >= 0:
         old = _of_removed_node(kept, service, nodes) or _too_old(kept, service, history_limit, now_s)
-        steps.extend(Step(None, (act.DeleteTask(task),)) for task in old if task is not writer)
+        needed = (writer, last_with_data(service, kept)) if old else ()
+        steps.extend(Step(None, (act.DeleteTask(task),)) for task in old if task not in needed)
     return tuple(steps)
 
 

@@ -127,10 +127,11 @@ def _tasks_in(view: View, key: SlotKey) -> list[Task]:
 
 
 def _reaping_fields(task: Task) -> tuple[object, ...]:
-    """Returns the task's desired state, whether it has ended, and its node. When one of these changes, the tasks
-    of its replica are checked again for deletion.
+    """Returns the task's desired state, whether it has ended, its node, and whether it has used data. When one of
+    these changes, the tasks of its replica are checked again for deletion.
     """
-    return (task.desired_state, task.status.state.ended, task.node_id)
+    has_used_mounts = bool(task.spec.container_spec.mounts) and task.status.running_since is not None
+    return (task.desired_state, task.status.state.ended, task.node_id, task.unnamed_volumes, has_used_mounts)
 
 
 def _limit(cluster: Cluster | None) -> int:

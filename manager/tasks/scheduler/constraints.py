@@ -48,6 +48,13 @@ class Constraint(msgspec.Struct, frozen=True):
     #: For ``node.ip``, the values in a form in which an address is looked up once for each prefix length.
     networks: _Networks = ()
 
+    @property
+    def names_one_host(self) -> bool:
+        """Whether the constraint asks for one ID, hostname or address."""
+        is_address = self.key == "node.ip" and all(host_bits == 0 for _, host_bits, _ in self.networks)
+        is_of_host = is_address or self.key in ("node.id", "node.hostname")
+        return is_of_host and len(self.values) == 1 and not self.negated
+
     def matches(self, node: Node) -> bool:
         """Returns whether the node meets this constraint."""
         actual = self.read(node)

@@ -22,11 +22,14 @@
 9. A task with a memory limit gets a node without the memory cgroup only if no other node can take the task.
 10. A task that an update cannot do without is placed before other waiting tasks, which would otherwise take the
     room that the update has freed for that task.
+11. A replica outside Compose projects goes to its *home*, the node with its anonymous volumes or the paths that it
+    has written to, if it fits there once its former tasks have ended. It does not wait for that node otherwise,
+    and leaves a node that keeps failing to create or start its containers.
 """
 
 import itertools
-from collections.abc import Container, Iterable, Iterator
-from contextlib import nullcontext
+from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import ExitStack, nullcontext
 
 import msgspec
 
@@ -94,6 +97,8 @@ class SchedulerSnapshot:
         #: Finds the tasks that sidecars join. It is None in plans that are not carried out, where a sidecar
         #: follows its group like any other task.
         self.owners: Owners | None = None
+        #: Returns the ID of the node that has the unnamed data of a task's replica, or an empty string.
+        self.home_of: Callable[[Task], str] = lambda _task: ""
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
         """Returns the IDs of the nodes to which the task is restricted by the data of its volumes, or else by its
@@ -252,7 +257,8 @@ def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot) -> Non
     logs = task.log_driver.name if task.log_driver is not None else ""
     volumes = snapshot.volumes.to_create(task)
     kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, volumes, has_precedence(task))
-    lists = kinds.setdefault((snapshot.volumes.nodes_for(task) is None, kind), [])
+    is_free = snapshot.volumes.nodes_for(task) is None and not snapshot.home_of(task)
+    lists = kinds.setdefault((is_free, kind), [])
     alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
     if alike is None:
         lists.append([task])
@@ -338,6 +344,13 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
                 yield _assign(task, load, snapshot, requirements, why)
                 continue
             unfit |= kept
+        if (home := _usable_home(task, snapshot, now_s)) is not None:
+            if placement := _place_at_home(task, home, requirements, snapshot):
+                yield placement
+                continue
+            if _fits_after_stops(task, home, requirements, snapshot):
+                yield with_error(task, "its former task has yet to stop on the node that has its data")
+                continue
         if requirements.engine.uses_memory_cgroup and (
             placement := choose(task, needs_memory_cgroup=True)
             or _place_on_predecessor(task, snapshot, needs_memory_cgroup=True)
@@ -351,6 +364,44 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
         yield _last_resort(task, snapshot) or _unplaced(task, err)
 
 
+def _usable_home(task: Task, snapshot: SchedulerSnapshot, now_s: float) -> NodeLoad | None:
+    """Returns the node with the unnamed data of the task's replica, or None. Crashes do not count against that
+    node, because a program that crashes there would crash without its data too.
+    """
+    home = snapshot.cluster.loads.get(snapshot.home_of(task))
+    if home is None or not task.past_failures:
+        return home
+    last = task.past_failures[0].status
+    has_not_run = last.state is TaskState.REJECTED or TaskCause.START_FAILED in last.causes
+    return None if has_not_run and home.id in snapshot.cluster.failures.avoided(task, now_s) else home
+
+
+def _place_at_home(
+    task: Task, home: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot
+) -> TaskPlacement | None:
+    """Places a task on the node ``home``, beside the running task that it replaces or in that task's room. Returns
+    None if it does not fit.
+    """
+    if NodeFilters(requirements, snapshot.policy).failed(home) is None:
+        return _assign(task, home, snapshot, requirements, "its replica has left data on this node")
+    predecessor = snapshot.cluster.predecessor_of(task)
+    return _place_on_predecessor(task, snapshot) if predecessor and predecessor.node_id == home.id else None
+
+
+def _fits_after_stops(
+    task: Task, home: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot
+) -> bool:
+    """Returns whether a task fits on the node ``home`` once the tasks of its slot that are stopping there have
+    ended. A task that hangs does not count.
+    """
+    with ExitStack() as stack:
+        for other in home.placed.values():
+            is_of_slot = (other.service_id, other.slot) == (task.service_id, task.slot)
+            if is_of_slot and not other.is_wanted and not other.status.is_stuck:
+                stack.enter_context(snapshot.cluster.without(other))
+        return NodeFilters(requirements, snapshot.policy).failed(home) is None
+
+
 def _place_first_of_group(
     task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float
 ) -> TaskPlacement | None:
@@ -362,10 +413,12 @@ def _place_first_of_group(
     def best_first() -> Iterator[NodeLoad]:
         avoided = snapshot.cluster.failures.avoided(task, now_s)
         loads, present = snapshot.cluster.loads.values(), snapshot.groups.proxy_nodes(group, snapshot.cluster)
+        home = _usable_home(task, snapshot, now_s)
         yield from sorted(
             loads,
             key=lambda load: (
                 load.id not in present,
+                load is not home,
                 ignores_memory_limits(group, load.node),
                 avoided.get(load.id, 0),
                 load.rank(task.service_id),

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Sequence
 from enum import Enum, auto
-from functools import cache
+from functools import cache, partial
 from itertools import groupby
 
 from msgspec.structs import replace
@@ -26,6 +26,7 @@ from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.outdated import outdated_paths
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
+from pyswarm.manager.resources.volume_records.unnamed_volumes import home_of
 from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import group_nodes_in
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
@@ -199,6 +200,7 @@ class Scheduler(StoreLoop):
         self._snapshot.groups = group_nodes_in(self.store.view)
         self._snapshot.outdated = outdated_paths(self.store.view)
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
+        self._snapshot.home_of = partial(home_of, self.store.view)
         waiting, batch = self._split_blocked()
         self._awaited_owners = {task.spec.pyswarm.network_service for task in waiting} - {""}
         for placement in plan_placements(waiting, self._snapshot, self.clock.now(), self.retries.contain):

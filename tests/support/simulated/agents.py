@@ -13,11 +13,16 @@ from msgspec.structs import replace
 from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.docker.databases import (
-    anonymous_database_paths,
     require_database_in_place,
-    task_keeps_database,
 )
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, with_declared, with_volumes
+from pyswarm.common.docker.unnamed_data import (
+    anonymous_paths,
+    held_volumes,
+    holder_among,
+    reusable_volumes,
+    task_keeps_unnamed_data,
+)
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable, causes_of
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
@@ -40,6 +45,9 @@ from support.swarm import SoleLeader
 IMAGE_WITH_VOLUME, IMAGE_PATH = "cache", "/var/cache"
 #: Further images, each with its ``VOLUME``.
 IMAGE_PATHS = {"pg:17": "/var/lib/postgresql/data", "pg:18": "/var/lib/postgresql", "app:1": "/a", "app:2": "/b"}
+IMAGE_PATHS |= dict.fromkeys(("queue:1", "queue:2", "queue:files"), "/queue")
+#: The only image that has files in its ``VOLUME``.
+IMAGE_WITH_FILES = "queue:files"
 _IMAGE_VARIABLES = {
     "pg:17": ["PGDATA=/var/lib/postgresql/data"],
     "pg:18": ["PGDATA=/var/lib/postgresql/18/docker"],
@@ -204,6 +212,7 @@ class Agents(StoreLoop):
                 continue
             for task_id in [each for each in host.containers if each not in assigned]:
                 _remove(host, task_id)
+            self._trash_left_volumes(host)
             for task in sorted(assigned.values(), key=lambda task: task.is_wanted):
                 if (report := self._advance(host, task)) is not None:
                     reports[task.id] = report
@@ -246,11 +255,14 @@ class Agents(StoreLoop):
         else:
             is_due = task.desired_state is TaskState.RUNNING or _is_due_job(task)
             if is_due and host.can_start and not container.is_running:
+                self._take_over(host, container)
                 container.is_running, container.started_s = True, self.clock.monotonic()
                 self._application.started(host, container)
             state = self._state_of(container) if container.is_running else TaskState.READY
-        written = dict(container.written) if container is not None else {}
-        if state is task.status.state and written.items() <= added_volumes(task.spec).items():
+        last = container or host.kept_containers.get(task.id)
+        written = dict(last.written) if last is not None else {}
+        noted = {**held_volumes(task), **added_volumes(task.spec)}
+        if state is task.status.state and written.items() <= noted.items():
             return None
         status = replace(
             task.status,
@@ -262,6 +274,31 @@ class Agents(StoreLoop):
             declared_paths=_declared_paths(task) if state is TaskState.RUNNING else None,
         )
         return StatusReport(status)
+
+    def _take_over(self, host: Host, container: Container) -> None:
+        """Gives a container that is about to start the anonymous volumes of its replica's former task."""
+        task = container.task
+        in_slot = self.store.view.tasks.by_slot(task.service_id, task.slot_key)
+        holder = holder_among(other for other in in_slot if other.id in host.kept_containers)
+        if holder is None or holder.id in host.containers:
+            return
+        image, own = task.spec.container_spec.image, added_volumes(task.spec)
+        empty_paths = [] if image == IMAGE_WITH_FILES else own.keys() - container.written.keys()
+        is_new_image = image != holder.spec.container_spec.image
+        reused = reusable_volumes(task, holder, empty_paths, is_new_image=is_new_image)
+        for path in reused:
+            del host.volumes[own[path]]
+        container.task, container.written = with_volumes(task, own | reused), container.written | reused
+
+    def _trash_left_volumes(self, host: Host) -> None:
+        """Removes the ended containers of the tasks that are deleted or whose volumes are left behind."""
+        for task_id, container in list(host.kept_containers.items()):
+            task = self.store.view.tasks.get(task_id)
+            is_left = task is None or (task.unnamed_volumes is not None and task.unnamed_volumes.is_left_behind)
+            if is_left and task_id not in host.containers:
+                del host.kept_containers[task_id]
+                for name in container.written.values():
+                    host.trash_left(name)
 
     def _state_of(self, container: Container) -> TaskState:
         """Returns the state of a task whose container was started."""
@@ -306,10 +343,10 @@ def _declared_paths(task: Task) -> tuple[str, ...] | None:
 
 def _with_image_volume(task: Task) -> Task:
     container = task.spec.container_spec
-    if task_keeps_database(task) and container.image in IMAGE_PATHS:
+    if task_keeps_unnamed_data(task) and container.image in IMAGE_PATHS:
         declared = [IMAGE_PATHS[container.image]]
         require_database_in_place(task, declared, _IMAGE_VARIABLES.get(container.image, ()))
-        anonymous = anonymous_database_paths(container, declared)
+        anonymous = anonymous_paths(container, declared)
         names = {path: hashlib.sha256(f"{task.id}{path}".encode()).hexdigest() for path in anonymous}
         return with_volumes(task, names | added_volumes(task.spec))
     paths = _declared_paths(task)
@@ -324,6 +361,8 @@ def _moved_path(host: Host, task: Task) -> str:
 
 
 def _refusal(host: Host, task: Task) -> str:
+    if host.rejects_tasks:
+        return "the engine cannot create containers"
     try:
         _with_image_volume(task)
     except PyswarmError as exc:
@@ -354,4 +393,6 @@ def _create(host: Host, task: Task) -> Container:
         new = Directory(labels=labels, size_bytes=wanted.size_bytes)
         host.volumes.setdefault(mount.source, new).is_unused = False
     container = host.containers[task.id] = Container(task, written=kept)
+    if container.has_unnamed_data:
+        host.kept_containers[task.id] = container
     return container

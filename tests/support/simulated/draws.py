@@ -142,6 +142,18 @@ SERVICE_CHAINS = (
     ("deploy_stack", "lose_host", "reinstall_host", "remove_stack", "deploy_stack"),
     (*_RESTORED, "pause", "create_service", "prune", "activate"),
 )
+#: With a service outside Compose whose data is in its image's volume.
+UNNAMED_WEIGHTS = {
+    **dict.fromkeys(("update_queue", "crash_queue", "favor_queue"), 4),
+    **dict.fromkeys(("lose_host", "bring_back", "drain", "pause", "activate", "limit_history", "elect"), 1),
+    **dict.fromkeys(("destroy_host", "remove_host", "pass_time"), 0.5),
+}
+_QUEUE = ("update_queue", "update_queue", "favor_queue")
+UNNAMED_CHAINS = (
+    (*_QUEUE, "lose_host", "update_queue", "bring_back", "crash_queue"),
+    ("limit_history", *_QUEUE, "drain", "activate", "favor_queue", "drain", "update_queue"),
+    (*_QUEUE, *("crash_queue",) * 6),
+)
 #: With a database whose service is renamed, external volumes, and all kinds of removals.
 REMOVAL_WEIGHTS = {
     "up": 4,

@@ -9,10 +9,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.databases import database_at
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.labels import VOLUME_LABEL, has_label
 from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.docker.unnamed_data import task_keeps_unnamed_data
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task, VolumeInfo, VolumePrune, VolumeQuery, timestamp
@@ -109,6 +111,12 @@ class Container:
     started_s: float = 0.0
 
     @property
+    def has_unnamed_data(self) -> bool:
+        """Whether it has an anonymous volume of which the swarm keeps no record."""
+        paths = added_volumes(self.task.spec)
+        return task_keeps_unnamed_data(self.task) and any(not database_at(path) for path in paths)
+
+    @property
     def volumes(self) -> dict[str, str]:
         """The names of the mounted volumes, by the key under which the model tracks their data. The key is the
         name, or ``SERVICE.SLOT:PATH`` for a volume of the image.
@@ -150,6 +158,8 @@ class Host:
     captured: dict[str, dict[str, Data]] = field(default_factory=dict)
     #: By the task's ID.
     containers: dict[str, Container] = field(default_factory=dict)
+    #: The containers with unnamed data, by the task's ID. Unlike the others, they stay after they have ended.
+    kept_containers: dict[str, Container] = field(default_factory=dict)
     #: The proofs of the node identities that the host had before.
     proofs: list[Any] = field(default_factory=list)
     #: Where all its paths are.
@@ -171,6 +181,7 @@ class Host:
     stop_s: float = 0.0
     #: False makes the start of each container hang.
     can_start: bool = True
+    rejects_tasks: bool = False
     #: For how long its trash keeps a volume, as the swarm has last told it.
     trash_s: int = DEFAULT_TRASH_S
     #: By the entry's ID, the oldest first.
@@ -321,9 +332,21 @@ class Host:
     def _trash_s_for(self, directory: Directory) -> int:
         return 0 if directory.options else self.trash_s
 
+    def trash_left(self, name: str) -> None:
+        """Moves the anonymous volume of a removed container into the trash, unless another container has it."""
+        others = (*self.containers.values(), *self.kept_containers.values())
+        if name in self.volumes and not any(name in other.volumes.values() for other in others):
+            self._add_to_trash(name, "")
+            del self.volumes[name]
+
     def _trash(self, name: str, uid: str, *, purge: bool, deletion_id: str = "") -> None:
+        if not purge:
+            self._add_to_trash(name, uid, deletion_id)
+        self._delete(name)
+
+    def _add_to_trash(self, name: str, uid: str, deletion_id: str = "") -> None:
         directory = self.volumes.get(name)
-        if directory is not None and not purge and self._trash_s_for(directory):
+        if directory is not None and self._trash_s_for(directory):
             entry = TrashEntry(
                 id=(deletion_id + hashlib.sha256(f"{self.node_id}/{name}/{self.now()}".encode()).hexdigest())[:12],
                 name=name,
@@ -336,7 +359,6 @@ class Host:
                 set_aside=directory.set_aside,
             )
             self.trash[entry.id] = Trashed(entry, directory)
-        self._delete(name)
 
     def list_trash(self) -> list[TrashEntry]:
         """Deletes the entries of the trash that have expired, and returns the others."""

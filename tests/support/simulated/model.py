@@ -2,7 +2,7 @@
 
 import itertools
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -60,6 +60,14 @@ class Model:
         #: Backups that expired for a newer one before that was known to be destroyed.
         self.expired: set[Data] = set()
         self.starts_with_data = 0
+        #: For the keys of unnamed data: the host and the name of the volume on which a task has last started.
+        self.homes: dict[str, tuple[Host, str]] = {}
+        #: The keys of unnamed data that the next task need not get, as its host could not take the task.
+        self.may_start_empty: set[str] = set()
+        #: The unnamed data that replicas have started without, each with its host and its volume's name.
+        self.left_data: list[tuple[Host, str, Data]] = []
+        #: Returns whether a user has drained or paused a host.
+        self.is_closed: Callable[[Host], bool] = lambda _host: False
         self._is_promoting = False
         self._is_removing = False
         #: The key of each write's volume.
@@ -166,9 +174,25 @@ class Model:
                 self.violations.append(f"two databases write to {shared} on {host.name}: {names}")
         for key, name in container.volumes.items():
             self.keys[name] = key
+            if container.has_unnamed_data:
+                self._follow_unnamed(host, key, name)
             if self._is_right(host, container, key):
                 self.expected[key].current = host.volumes[name].data
                 self.starts_with_data += bool(host.volumes[name].data)
+
+    def note_absent_homes(self) -> None:
+        """Allows the replicas whose hosts cannot take tasks now to start without their unnamed data."""
+        self.may_start_empty |= {key for key, (h, _) in self.homes.items() if not h.is_up or self.is_closed(h)}
+
+    def _follow_unnamed(self, host: Host, key: str, name: str) -> None:
+        """Notes that a task starts on a volume with unnamed data, and what it may leave behind by that."""
+        self.note_absent_homes()
+        if key in self.may_start_empty and self.homes[key] != (host, name):
+            if self.expected[key].current:
+                self.left_data.append((*self.homes[key], self.expected[key].current))
+            self.expected[key] = Expected()
+        self.homes[key] = host, name
+        self.may_start_empty.discard(key)
 
     def stopping(self, host: Host, container: Container) -> None:
         """Makes a stopping container's last write, as an application flushes its data. Skips volumes that are

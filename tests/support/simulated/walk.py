@@ -18,6 +18,7 @@ from support.simulated.steps.remedies import RemedySteps
 from support.simulated.steps.removals import RemovalSteps
 from support.simulated.steps.services import ServiceSteps
 from support.simulated.steps.undoing import UndoingSteps
+from support.simulated.steps.unnamed import UnnamedSteps
 from support.simulated.verdicts import watch_verdicts
 from support.simulated.world import simulated_swarm
 
@@ -25,7 +26,7 @@ _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 _DATABASE_STOP_S = 3.0
 
 
-class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps):
+class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps, UnnamedSteps):
     """Carries out the steps of a random walk, commands and faults, on a simulated swarm."""
 
     def begin(self, seed: int) -> None:
@@ -38,6 +39,7 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
             self.admin.run("swarm", "update", "--volume-backup-every", f"{BACKUP_EVERY_S}s")
         if self._setup.has_fixed_addresses:
             watch_addresses(self.world, self.model.violations)
+        self.model.is_closed = lambda host: host.node_id in self._closed()
         self._observer = watch_verdicts(self.world)
         self.take("up", seed)
         self.take("back_up_swarm", seed)
@@ -48,6 +50,7 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         """
         self._rng = random.Random(seed)
         self.log.append(f"--- {step} at {self.world.loop.time():.0f} s")
+        self.model.note_absent_homes()
         try:
             getattr(self, step)()
         except Impossible:
@@ -79,6 +82,7 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         for _ in range(_MAX_REPAIRS):
             self._pass(_REPAIR_S)
             if not self._waiting():
+                self.check_left_data()
                 return
             with suppress(Impossible):
                 self.follow_advice()

@@ -9,13 +9,11 @@ from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.host_paths import why_left_out
-from pyswarm.common.docker.path_labels import EXCLUDE, INCLUDE, PATH_LABEL_PREFIX
+from pyswarm.common.docker.path_labels import EXCLUDE, PATH_LABEL_PREFIX
 from pyswarm.common.docker.recorded_paths import normalized
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.path_options import path_options
 from pyswarm.common.text import excerpt
-
-#: The volume settings that a path can have. The other settings need a volume with a file system of its own.
-_SETTINGS = ("backup-every", "backup-keep", "backup-to", "backup-max-pause", "cache")
 
 
 class HostPath(NamedTuple):
@@ -151,7 +149,7 @@ def _labels(
             target = normalized(label.removeprefix(PATH_LABEL_PREFIX))
             mount = mounts.get(target)
             try:
-                read = _Label(name, keys, text.strip() == EXCLUDE, _options(text))
+                read = _Label(name, keys, text.strip() == EXCLUDE, path_options(text))
             except InvalidArgument as exc:
                 raise InvalidValue(str(exc), *keys) from exc
             if mount is not None and mount.path:
@@ -175,27 +173,6 @@ def _no_such_target_message(target: str, mounts: Mapping[str, Mounted]) -> str:
     labels = [PATH_LABEL_PREFIX + candidate for candidate in candidates]
     remedy = f"write {' or '.join(labels)}" if labels else "remove the label"
     return f"no path of the host is mounted at {excerpt(target)} in the container: {remedy}"
-
-
-def _options(text: str) -> dict[str, str]:
-    """Parses the value of a ``pyswarm.path.TARGET`` label, such as ``backup-every=6h``, into a dict of volume
-    settings. The dict is empty for the values ``include`` and ``exclude``. Raises InvalidArgument.
-    """
-    if text.strip() in (INCLUDE, EXCLUDE):
-        return {}
-    # These are imported only now, because the stored types make a command start slower.
-    from pyswarm.common.types.volume import VolumeSettings
-    from pyswarm.common.volumes.settings import with_options
-
-    words = [word.partition("=") for word in text.split()]
-    if not words or any(name not in _SETTINGS or not value for name, _, value in words):
-        raise InvalidArgument(
-            f'invalid value "{excerpt(text)}": write {INCLUDE}, {EXCLUDE}, or settings such as backup-every=6h, '
-            f"separated by spaces; a path has {', '.join(_SETTINGS)}"
-        )
-    options = {name: value.lower() if name == "cache" else value for name, _, value in words}
-    with_options(VolumeSettings(), options)
-    return options
 
 
 def _require_agreement(path: str, label: _Label, other: _Label) -> None:

@@ -52,9 +52,11 @@ class Host:
     def on_disk(self) -> str:
         return "".join(sorted(path.parent.name for path in self.directory.glob("*/*/data")))
 
-    def delete(self, names: str, *, is_left_by_task: bool = False) -> None:
+    def delete(self, names: str, *, is_left_by_task: bool = False, mount: str = "") -> None:
         for name in names:
-            entry = TrashEntry(id=name, name=name, disk_bytes=10 * GIB if name.isalpha() else 7)
+            entry = TrashEntry(
+                id=name, name=name, disk_bytes=10 * GIB if name.isalpha() else 7, display_name=mount
+            )
             record = Record(entry=entry, is_left_by_task=is_left_by_task)
             parcel = Parcel(self.directory / "transit" / name, record)
             parcel.data.mkdir(parents=True)
@@ -132,6 +134,14 @@ async def test_what_tasks_have_left_gives_way_before_what_a_user_has_removed(hos
     assert (await host.after(days=1), await host.after(days=0.01)) == ("abcd", "acd")
     host.trash.make_room(host.directory, 20 * GIB)
     assert host.on_disk() == "ad"
+
+
+async def test_of_each_replica_only_the_newest_and_the_largest_volume_stay(host: Host) -> None:
+    host.delete("1ab23", is_left_by_task=True, mount="web: /data")
+    host.delete("45", is_left_by_task=True, mount="web.2: /data")
+    host.delete("678", is_left_by_task=True)
+    host.restart()
+    assert await host.after(days=0) == "345678a"
 
 
 @pytest.mark.parametrize("percent", [86, 97, 100])

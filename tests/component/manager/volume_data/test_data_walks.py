@@ -26,6 +26,8 @@ from support.simulated.draws import (
     SERVICE_WEIGHTS,
     UNDO_CHAINS,
     UNDO_WEIGHTS,
+    UNNAMED_CHAINS,
+    UNNAMED_WEIGHTS,
     UNSENT_CHAINS,
     UNSENT_WEIGHTS,
     WEIGHTS,
@@ -98,6 +100,13 @@ def test_no_data_is_lost_when_unsent_data_returns(tmp_path: Path, seed: int) -> 
 def test_no_data_is_lost_outside_compose(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed) as walk:
         for step in draw(seed, OUTAGE_STEPS, SERVICE_WEIGHTS, SERVICE_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.seeds(quick=2, new_for_s=60)
+def test_unnamed_data_is_kept_or_goes_into_the_trash(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed) as walk:
+        for step in draw(seed, OUTAGE_STEPS, UNNAMED_WEIGHTS, UNNAMED_CHAINS):
             walk.take(*step)
 
 
