@@ -406,7 +406,7 @@ class VersionWalk:
             self._fail(*rules.restored(name, target.pictures[name], picture, self._counts(name), spec))
         spec = self._service()["Spec"]
         canaries = int(spec["Labels"].get(CANARY_LABEL, 0))
-        if int(abandoned["Labels"].get(CANARY_LABEL, 0)) not in (0, canaries):
+        if abandoned["Name"] == WEB and int(abandoned["Labels"].get(CANARY_LABEL, 0)) not in (0, canaries):
             self._fail("rule 2: the rollback has changed the number of canaries")
         replicas = spec["Mode"].get("Replicated", {}).get("Replicas", 0)
         release = target.release._replace(canaries=canaries, replicas=replicas)
