@@ -342,6 +342,8 @@ def _service_step(
             reasons.append(f"earlier content of {use.kind} {use.name}")
     if is_halted(service):
         reasons.append("its paused update ends")
+    elif service.canaries is not None:
+        reasons.append("its canaries no longer wait for a promotion")
     if spec.mode.is_job and present.mode.is_job and not has_completed(view, service):
         reasons.append("its unfinished run ends")
     return (

@@ -64,6 +64,14 @@ async def test_a_projects_rollback_skips_unpromoted_deployments_and_never_waits(
     assert images(swarm) == ["web:1"] * 3
 
 
+async def test_a_rollback_to_the_version_of_the_canaries_ends_their_wait(swarm: ComposeSwarm) -> None:
+    await up(swarm, "web:2")
+    await swarm.compose("promote")
+    await up(swarm, "web:1")
+    assert "its canaries no longer wait for a promotion" in await swarm.compose("rollback", "1")
+    assert images(swarm) == ["web:1"] * 3
+
+
 async def test_a_failed_canary_fails_the_deployment_and_is_not_promoted(swarm: ComposeSwarm) -> None:
     assert "its update is paused" in await up(swarm, "crash", code=1)
     assert "nothing was promoted" in await swarm.compose("promote", code=1)
