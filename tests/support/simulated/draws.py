@@ -150,7 +150,7 @@ UNNAMED_WEIGHTS = {
 }
 _QUEUE = ("update_queue", "update_queue", "favor_queue")
 UNNAMED_CHAINS = (
-    (*_QUEUE, "lose_host", "update_queue", "bring_back", "crash_queue"),
+    (*_QUEUE, "lose_host", "pass_time", "update_queue", "bring_back", "crash_queue"),
     ("limit_history", *_QUEUE, "drain", "activate", "favor_queue", "drain", "update_queue"),
     (*_QUEUE, *("crash_queue",) * 6),
 )

@@ -57,6 +57,7 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
             self.log.pop()
             return
         self._pass(self._rng.choice([1, DOWN_AFTER_S + 3, DOWN_AFTER_S + 3]))
+        self.check_left_data()
         errors = (op.error for op in self.world.store.view.operations.values())
         self.model.violations += [error for error in errors if "internal error" in error]
         self.model.violations += self._observer.violations
@@ -82,7 +83,6 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         for _ in range(_MAX_REPAIRS):
             self._pass(_REPAIR_S)
             if not self._waiting():
-                self.check_left_data()
                 return
             with suppress(Impossible):
                 self.follow_advice()

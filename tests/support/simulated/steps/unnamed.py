@@ -44,11 +44,11 @@ class UnnamedSteps(HostSteps):
 
     def check_left_data(self) -> None:
         """Records a violation for data that a replica has started without, unless the timeline names its volume
-        and the trash of its host has it. All hosts that still exist must be up.
+        and the trash of its host has it. The trash of a host that is down is left out.
         """
         told = [entry for entry in self.world.store.timeline.entries() if entry.kind == TimelineKind.LEFT_DATA]
         for host, name, data in self.model.left_data:
-            if not host.is_destroyed and not any(includes(t.directory.data, data) for t in host.trash.values()):
+            if host.is_up and not any(includes(t.directory.data, data) for t in host.trash.values()):
                 self.model.violations.append(f"the trash of {host.name} lacks {data}")
             # The volumes of a crash loop are only counted.
             if not any(name in entry.text or entry.count > 1 for entry in told):
