@@ -23,6 +23,7 @@ from pyswarm.common.docker.unnamed_data import (
     reusable_volumes,
     task_keeps_unnamed_data,
 )
+from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable, causes_of
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
@@ -30,6 +31,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
+from pyswarm.common.volumes.settings import engine_options
 from pyswarm.manager.consensus.state import Event, Store, View
 from pyswarm.manager.consensus.state.loop import StoreLoop
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -390,7 +392,7 @@ def _create(host: Host, task: Task) -> Container:
         wanted = known.get(mount.source, TaskVolume())
         if wanted.epoch:
             labels = labels | epoch_label(wanted.uid, wanted.epoch, wanted.name)
-        new = Directory(labels=labels, size_bytes=wanted.size_bytes)
+        new = Directory(labels=labels, size_bytes=wanted.size_bytes, options=engine_options(local_options(mount)))
         host.volumes.setdefault(mount.source, new).is_unused = False
     container = host.containers[task.id] = Container(task, written=kept)
     if container.has_unnamed_data:
