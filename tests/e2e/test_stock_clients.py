@@ -1,4 +1,5 @@
-"""The stock clients drive real services: the docker CLI attached, docker-py, and a registry with credentials."""
+"""The stock clients drive real services: the docker CLI attached, docker-py, dockerode, and a registry with
+credentials."""
 
 import json
 import re
@@ -12,7 +13,7 @@ from typing import Any
 import docker
 import pytest
 from docker import types
-from support import conda_forge
+from support import conda_forge, dockerode
 from support.bystanders import NOT_BYSTANDERS
 from support.cluster import Cluster
 from support.env import wait_until
@@ -405,3 +406,8 @@ def test_docker_py_manages_nodes_and_volumes(cluster: Cluster, client: docker.Do
     made.remove()
     with pytest.raises(docker.errors.NotFound, match="no such volume"):
         client.volumes.get("made")
+
+
+def test_dockerode_creates_updates_rolls_back_and_drains(cluster: Cluster, tmp_path: Path) -> None:
+    dockerode.run_story(tmp_path, cluster.lab.socket("h1"))
+    assert cluster.get("/services") == []
