@@ -30,10 +30,12 @@ def request(
 
 
 def raw_request(socket_path: str, method: str, path: str, body: object, timeout_s: float) -> tuple[int, bytes]:
-    """Sends one request. Returns the status and the response's bytes. Raises OSError."""
+    """Sends one request, with ``body`` as JSON unless it is bytes. Returns the status and the response's bytes.
+    Raises OSError.
+    """
     connection = _UnixConnection(socket_path, timeout_s)
     try:
-        payload = None if body is None else json.dumps(body)
+        payload = body if body is None or isinstance(body, bytes) else json.dumps(body)
         connection.request(method, path, payload, {"Content-Type": "application/json"} if payload else {})
         response = connection.getresponse()
         return response.status, response.read()

@@ -21,7 +21,7 @@ def record(socket: str) -> tuple[Answers, dict[str, str]]:
     """Creates, inspects, lists, updates and removes the objects. Returns the answers, and the objects' IDs under
     keys such as ``services/minimal``.
     """
-    swarm = _Recorder(socket)
+    swarm = Recorder(socket)
     for kind, bodies in (
         ("networks", objects.NETWORKS),
         ("secrets", objects.SECRETS),
@@ -55,9 +55,11 @@ def pause_node(socket: str) -> None:
     wait_until(is_paused, _TIMEOUT_S, "the node is paused")
 
 
-class _Recorder:
+class Recorder:
+    """Sends requests to the swarm on ``socket``, and keeps the answers and the IDs of the objects."""
+
     def __init__(self, socket: str) -> None:
-        self._socket = socket
+        self.socket = socket
         self.answers: Answers = {}
         self.ids: dict[str, str] = {}
 
@@ -67,7 +69,7 @@ class _Recorder:
             answer = self._record(f"{key}/create", "POST", f"/{kind}/create", {**body, "Name": name})
             assert answer["Status"] == HTTPStatus.CREATED, (key, answer)
             self.ids[key] = answer["Body"].get("ID") or answer["Body"]["Id"]
-            self._wait_allocated(key)
+            self.wait_allocated(key)
         again = {**bodies["minimal"], "Name": "minimal"}
         self._record(f"{kind}/minimal/create-again", "POST", f"/{kind}/create", again)
 
@@ -112,7 +114,7 @@ class _Recorder:
         wait_until(is_unused, _TIMEOUT_S, f"{key} is removed")
         self._record(f"{key}/inspect-removed", "GET", self._path(key))
 
-    def _wait_allocated(self, key: str) -> None:
+    def wait_allocated(self, key: str) -> None:
         """Waits until an object has its addresses and ports, which Docker Swarm assigns after it has answered."""
 
         def is_allocated() -> bool:
@@ -136,5 +138,5 @@ class _Recorder:
         return self.answers[step]
 
     def send(self, method: str, path: str, body: Any = None) -> Json:
-        status, answer = api.request(self._socket, method, path, body, _TIMEOUT_S)
+        status, answer = api.request(self.socket, method, path, body, _TIMEOUT_S)
         return {"Status": status, "Body": answer}

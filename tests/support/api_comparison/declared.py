@@ -22,7 +22,10 @@ _NEWER_THAN_20_10 = (
 
 #: For each row of ``API_DIFFERENCES``, regular expressions for the fields that it covers.
 PATTERNS: dict[str, list[Field]] = {
-    "extensions": [Field(_SERVICES, r"(UpdateStatus\.)?Pyswarm", "absent", _ANY)],
+    "extensions": [
+        Field(_SERVICES, r"(UpdateStatus\.)?Pyswarm", "absent", _ANY),
+        Field("swarm/.*", r"Spec\.Pyswarm", "absent", _ANY),
+    ],
     "newer-fields": [
         Field(_SERVICES, rf"{_TEMPLATE}\.ContainerSpec\.({'|'.join(_NEWER_THAN_20_10)})", "absent", _ANY),
         Field("services/.*/create", "Warnings", "absent", "null"),

@@ -13,7 +13,7 @@ Json = dict[str, Any]
 _IMAGE = "busybox:latest"
 _LABELS = {"tier": "front", "empty": ""}
 _DATA = base64.b64encode(b"{{.Service.Name}}\n").decode()
-_NO_REPLICAS = {"Replicated": {"Replicas": 0}}
+NO_REPLICAS = {"Replicated": {"Replicas": 0}}
 
 NETWORKS: dict[str, Json] = {
     "minimal": {"Driver": "overlay"},
@@ -66,6 +66,28 @@ def _files(full_name: str) -> dict[str, Json]:
 #: The full secret and config have the names that ``every_option`` uses.
 SECRETS = _files("password")
 CONFIGS = _files("settings")
+#: The specs for updates of a swarm's only node, and of the swarm itself.
+NODES: dict[str, Json] = {
+    name: {"Role": "manager", "Availability": name, "Labels": _LABELS} for name in ("active", "pause", "drain")
+}
+SWARMS: dict[str, Json] = {
+    f"history-{limit}": {
+        "Name": "default",
+        "Orchestration": {"TaskHistoryRetentionLimit": limit},
+        "Raft": {
+            "SnapshotInterval": 2000 * limit,
+            "KeepOldSnapshots": 0,
+            "LogEntriesForSlowFollowers": 500,
+            "ElectionTick": 10,
+            "HeartbeatTick": 1,
+        },
+        "Dispatcher": {"HeartbeatPeriod": limit * SECOND_NS},
+        "CAConfig": {"NodeCertExpiry": 90 * 24 * 3600 * SECOND_NS},
+        "TaskDefaults": {},
+        "EncryptionConfig": {"AutoLockManagers": False},
+    }
+    for limit in (5, 6)
+}
 
 
 def services(ids: Mapping[str, str]) -> dict[str, Json]:
@@ -134,14 +156,14 @@ def services(ids: Mapping[str, str]) -> dict[str, Json]:
     }
     for spec in every_option(ids["networks/subnet"], ids["secrets/password"], ids["configs/settings"]):
         found[spec["Name"]] = _without_extensions(spec)
-    found["shop_web"]["Mode"] = _NO_REPLICAS
+    found["shop_web"]["Mode"] = NO_REPLICAS
     del found["shop_sidecar"]  # without pyswarm's own options, it has no further field
     return found
 
 
 def _service(container: Json | None = None, template: Json | None = None, **fields: Any) -> Json:
     whole_template = {"ContainerSpec": {"Image": _IMAGE, **(container or {})}, **(template or {})}
-    return {"TaskTemplate": whole_template, "Mode": _NO_REPLICAS, **fields}
+    return {"TaskTemplate": whole_template, "Mode": NO_REPLICAS, **fields}
 
 
 def _empty_objects() -> Json:
