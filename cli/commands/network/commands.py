@@ -130,7 +130,8 @@ def create(
     }
     created = client.post("/networks/create", body)
     emit(created["Id"])
-    warn(None, [created["Warning"]] if created.get("Warning") else [])
+    if warning := created.get("Warning"):
+        warn({"Warnings": [warning]})
     warn_of_labels(pairs(label), "network")
     if driver == "bridge" and (
         ignored := sorted(pairs(opt).keys() & {"encrypted", "transport", "isolate", "shared"})

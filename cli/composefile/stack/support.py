@@ -24,7 +24,7 @@ _DEPRECATED = {
     "expose": "Exposing ports is unnecessary - services on the same network can access each other's containers on "
     "any port.",
 }
-#: The ``driver_opts`` of overlay networks.
+#: The ``driver_opts`` that have an effect on an overlay network.
 NETWORK_OPTIONS = ("com.docker.network.driver.mtu", "encrypted", "transport", "isolate", "shared")
 Accepts = Callable[[Any], bool]
 
@@ -37,17 +37,12 @@ def _equal(*allowed: Any) -> Accepts:
     return lambda value: value in allowed
 
 
-def _known_options(value: Any) -> bool:
-    return isinstance(value, dict) and set(value) <= set(NETWORK_OPTIONS)
-
-
 #: What this version's services cannot do. ``*`` stands for any name or list item. Empty values, and those that the
 #: function accepts, are allowed.
 _NOT_YET: tuple[tuple[str, Accepts], ...] = (
     ("services.*.credential_spec", _never),
     ("services.*.isolation", _equal("default")),
     ("networks.*.driver", _equal("overlay")),
-    ("networks.*.driver_opts", _known_options),
     ("networks.*.ipam.driver", _equal("default")),
     ("secrets.*.driver", _never),
     ("secrets.*.template_driver", _equal("golang")),
@@ -64,16 +59,14 @@ def check_supported(file: Value) -> None:
         for path, value in matching(file, pattern):
             given = plain(value)
             if given not in (None, False, 0, "", [], {}) and not accepts(given):
-                raise ComposeError(value, path, _refusal(path, given, accepts))
+                raise ComposeError(value, path, _refusal(path, given))
 
 
-def _refusal(path: str, given: Any, accepts: Accepts) -> str:
-    """Returns the message that refuses the value at ``path``. For ``driver_opts``, it names the first unsupported
-    option.
-    """
+def _refusal(path: str, given: Any) -> str:
+    """Returns the message that refuses the value at ``path``. For ``driver_opts``, it names the first option."""
     shown = f" {given}" if isinstance(given, str | int | float) else ""
     if path.endswith(".driver_opts"):
-        shown = " " + next(key for key, value in given.items() if not accepts({key: value}))
+        shown = " " + next(iter(given))
     return f"{path.rpartition('.')[2]}{shown} is not supported by this version of pyswarm"
 
 

@@ -289,9 +289,11 @@ class StackDeployer:
             emit(f"Creating network {spec['Name']}")
             warn_of_labels(spec["Labels"], "network")
             try:
-                self._client.post("/networks/create", spec)
+                created = self._client.post("/networks/create", spec)
             except DaemonError as exc:
                 raise failed(f"failed to create network {spec['Name']}", exc) from exc
+            if warning := created.get("Warning"):
+                warn({"Warnings": [f"network {spec['Name']}: {warning}"]})
 
     def _create_files(self, files: list[StackFile]) -> None:
         """Creates the secrets and configs, and notes their ids."""

@@ -162,8 +162,15 @@ def _member(node: Node, host: HostContents) -> Member:
     return Member(node=kept, hostname=host.hostname, addr=addr, data_root=host.info["DockerRootDir"])
 
 
+def left_out_options(network: Network) -> list[str]:
+    """Returns the names of the options that a user gave a network of Docker Swarm, and that it loses when it moves
+    in. Some of them, such as ``isolate``, would begin to have an effect.
+    """
+    return sorted((network.get("Options") or {}).keys() - {ENCRYPTED_OPTION, MTU_OPTION, _VNI_OPTION})
+
+
 def _network(network: Network, routes: Iterable[str], room_bytes: int, *, encrypted: bool) -> NetworkSpec:
-    options = without_keys(network.get("Options") or {}, [_VNI_OPTION])
+    options = without_keys(network.get("Options") or {}, [_VNI_OPTION, *left_out_options(network)])
     if ENCRYPTED_OPTION in options:
         options[ENCRYPTED_OPTION] = ""  # Docker Swarm encrypts the network whatever the value is
     if encrypted or ENCRYPTED_OPTION in options:

@@ -13,10 +13,9 @@ from pyswarm.cli.provision.takeover.data import (
     renumbered_slots,
     written_paths,
 )
-from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, HostContents, Survey, holders, is_job
+from pyswarm.cli.provision.takeover.inventory import HostContents, Survey, holders, is_job
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import TASK_ID_LABEL
 from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
@@ -129,8 +128,6 @@ def _of_network(spec: NetworkSpec, survey: Survey, inventory: Inventory) -> Iter
         yield f"the driver {spec['Driver']} is not supported: {remedy}"
     elif refusal := rules.network_refusal(spec):
         yield f"{refusal}: {remedy}"
-    elif unknown := sorted(spec["Options"].keys() - {ENCRYPTED_OPTION, MTU_OPTION}):
-        yield f"the option {abridged(unknown)} is not supported: {remedy}"
     elif len(subnets) > 1 or any(":" in subnet for subnet in subnets):
         yield f"only one subnet is supported, and no IPv6: {remedy}"
     for attached in inventory.attachments:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from pyswarm.cli.provision.takeover.data import data_of, has_data
-from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, Survey, is_job
+from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, Survey, is_job, left_out_options
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.cli.provision.takeover.rules import allowed_nodes, parsed
 from pyswarm.common.docker.engine_socket import KEEP_LABEL, leads_to_swarm
@@ -78,6 +78,8 @@ def differences(survey: Survey, inventory: Inventory) -> Iterator[str]:
             yield f"Network {name} gets a new subnet, as a host has a route into the present one."
         if MTU_OPTION in (network.get("Options") or {}) and MTU_OPTION not in moved[name]["Options"]:
             yield f"Network {name} gets a smaller MTU, which fits into the tunnel between the hosts."
+        if options := left_out_options(network):
+            yield f"Network {name} moves in without these options: {abridged(options)}."
     if containers := sorted({attached.container_name for attached in inventory.attachments}):
         yield f"These containers keep running, but are cut off during the switch: {', '.join(containers)}."
     if redirected := [service.name for service in services if _gets_swarm_socket(service)]:

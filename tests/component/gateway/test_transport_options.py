@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from support.clients import docker, pyswarm
+from support.gateway_fakes import run
 from support.user_api import UserApi, serving_users
 
 from pyswarm.common.types import Network, NetworkTransport, Node, NodeDescription, NodeState, NodeStatus
@@ -129,6 +130,20 @@ async def test_a_stack_in_an_encrypted_swarm_is_deployed_again_unchanged(api: Us
     for options in ("", 'encrypted: ""'):
         await deploy(api, tmp_path, options)
         assert (network(api, "s_back"), api.cluster.store.view.services.find("s_web").spec) == before
+
+
+async def test_a_stack_may_have_network_options_without_an_effect(api: UserApi, tmp_path: Path) -> None:
+    assert "did you mean encrypted?" in await deploy(api, tmp_path, 'encrypt: ""', code=1)
+    assert not api.cluster.store.view.services
+    options = f'{VXLAN_OPTION}: "5000", dsr: ""'
+    (tmp_path / "s.yml").write_text(STACK % options)
+    argv = ("stack", "deploy", "--detach", "--resolve-image", "never", "-c", str(tmp_path / "s.yml"), "s")
+    status, _, err = await run("pyswarm", *argv, PYSWARM_HOST=api.rig.host)
+    assert status == 0
+    assert f"network s_back: these options have no effect on an overlay network: {VXLAN_OPTION}, dsr" in err
+    created = network(api, "s_back")
+    await deploy(api, tmp_path, options)
+    assert network(api, "s_back") == created
 
 
 async def test_a_stack_does_not_stay_in_clear_unnoticed(api: UserApi, tmp_path: Path) -> None:

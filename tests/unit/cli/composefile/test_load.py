@@ -416,10 +416,6 @@ def test_unsupported_keys_of_a_service_are_refused_by_name(folder: Path, text: s
 def test_unsupported_networks_secrets_and_configs_are_refused(folder: Path) -> None:
     for text, message in (
         ("networks:\n  n: {driver: bridge}\n", "s.yml:2: networks.n.driver: driver bridge is not supported"),
-        (
-            "networks:\n  n: {driver_opts: {encrypted: '', parent: ''}}\n",
-            "s.yml:2: networks.n.driver_opts: driver_opts parent is not",
-        ),
         ("secrets:\n  s: {file: x, driver_opts: {a: b}}\n", "s.yml:2: secrets.s.driver_opts: "),
         (
             "configs:\n  c: {file: x, template_driver: jinja}\n",

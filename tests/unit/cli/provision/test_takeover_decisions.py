@@ -98,6 +98,15 @@ def notes_of(survey: Survey) -> str:
     return "\n".join(plan.differences(survey, make_inventory(survey, encrypted=True)))
 
 
+def test_a_network_moves_in_without_the_options_that_had_no_effect() -> None:
+    mtu = {"com.docker.network.driver.mtu": "1200"}
+    options = {**mtu, "com.docker.network.driver.overlay.vxlanid_list": "4097", "isolate": "on", "secure": ""}
+    survey = surveyed(networks=[{"Id": "n1", "Name": "back", "Driver": "overlay", "Options": options}])
+    assert not obstacles_of(survey)
+    assert make_inventory(survey, encrypted=True).networks[0]["Options"] == mtu
+    assert "Network back moves in without these options: isolate, secure." in notes_of(survey)
+
+
 def test_the_plan_says_that_the_addresses_of_a_stacks_ports_will_count() -> None:
     db = service("db")
     db["Spec"] |= {
