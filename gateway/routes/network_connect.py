@@ -67,18 +67,28 @@ async def _cluster_network_ref(backend: Backend, ref: str) -> str:
     return ref if control is None and (await backend.node.info()).local_state == "active" else ""
 
 
+def _after_resolver(resolver: str, servers: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the name servers that follow the swarm's resolver, or all if the resolver is not among them. A
+    server before the resolver is the gateway of the internal network on which a container was created.
+    """
+    return servers[servers.index(resolver) + 1 :] if resolver in servers else servers
+
+
 def _own_nameservers(config: ContainerRequest) -> tuple[str, ...]:
     """Returns the name servers that the user chose for a container."""
     given = config.host_config.dns
     resolver, _, servers = config.labels.get(_DNS_LABEL, "").partition("=")
-    return tuple(servers.split(",")) if servers and resolver in given else given
+    if not servers or resolver not in given:
+        return given
+    return tuple(dict.fromkeys((*servers.split(","), *_after_resolver(resolver, given))))
 
 
 def _labels(config: ContainerRequest, options: AttachOptions, attachment: ContainerAttachment) -> dict[str, str]:
     """Returns the labels of a new container, with ``_DNS_LABEL`` if the container has its own name servers."""
     labels = {key: value for key, value in config.labels.items() if key != _DNS_LABEL}
-    if servers := [server for server in options.nameservers if server not in attachment.nameservers]:
-        labels[_DNS_LABEL] = f"{attachment.nameservers[-1]}={','.join(servers)}"
+    resolver = attachment.nameservers[-1]
+    if servers := _after_resolver(resolver, options.nameservers):
+        labels[_DNS_LABEL] = f"{resolver}={','.join(servers)}"
     return labels
 
 

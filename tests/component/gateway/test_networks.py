@@ -342,6 +342,16 @@ async def test_a_container_can_be_made_from_the_settings_that_another_one_shows(
     without_servers = await create({**old, "HostConfig": {"NetworkMode": "front"}})
     assert (node.attached[-1].nameservers, without_servers["Labels"]) == ((), {})
 
+    resolver = old["HostConfig"]["Dns"][-1]
+    edited = await create({**old, "HostConfig": {"NetworkMode": "front", "Dns": [resolver, "192.0.2.54"]}})
+    assert node.attached[-1].nameservers == ("192.0.2.53", "192.0.2.54")
+    await create(edited)
+    assert node.attached[-1].nameservers == ("192.0.2.53", "192.0.2.54")
+
+    # A container that began on an internal network has that network's gateway before the resolver.
+    internal = await create({"Image": "x", "HostConfig": {"NetworkMode": "front", "Dns": ["10.0.9.1", resolver]}})
+    assert internal["Labels"] == {}
+
 
 @pytest.mark.parametrize(
     ("own", "egress"), [("", {}), ("eth1", {}), ("lan0", {}), ("eth0", {"DriverOpts": {INTERFACE_OPTION: "eth1"}})]
