@@ -41,6 +41,15 @@ def check_labels(labels: Mapping[str, str], where: str = "meta") -> None:
         raise InvalidArgument(f"{where}: the labels have {size} bytes, at most {MAX_LABELS_BYTES} are allowed")
 
 
+def check_driver_options(options: Mapping[str, str]) -> None:
+    """Raises InvalidArgument if the options of a network or a template driver are larger than an object's labels
+    may be. Like labels, options without an effect are stored and shown.
+    """
+    size = sum(len((key + value).encode(errors="replace")) for key, value in options.items())
+    if size > MAX_LABELS_BYTES:
+        raise InvalidArgument(f"the driver's options have {size} bytes, at most {MAX_LABELS_BYTES} are allowed")
+
+
 def check_switch_label(labels: Mapping[str, str], key: str) -> None:
     """Raises InvalidArgument if the label ``key`` is set to anything but ``true`` or ``false``, as such a value
     would have no effect.

@@ -8,7 +8,7 @@ from pyswarm.common.docker.object_names import check_network_name
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import NetworkSpec
-from pyswarm.manager.control.validate.labels import check_labels
+from pyswarm.manager.control.validate.labels import check_driver_options, check_labels
 from pyswarm.manager.control.validate.refusals import unsupported
 from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, MTU_OPTIONS
 from pyswarm.manager.resources.allocator.transports import TRANSPORT_OPTION, choose_transport
@@ -33,6 +33,7 @@ def check_network(spec: NetworkSpec) -> None:
     check_labels(spec.labels)
     if spec.driver != "overlay":
         raise unsupported(f'the network driver "{spec.driver}" is')
+    check_driver_options(spec.options)
     choose_transport(spec)
     asked_mode(spec.options)
     asked_shared(spec.options)

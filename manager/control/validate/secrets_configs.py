@@ -12,7 +12,7 @@ from pyswarm.common.docker.secrets_configs import FileUse, file_uses, kind_of_fi
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ConfigSpec, ContainerSpec, Driver, SecretSpec
-from pyswarm.manager.control.validate.labels import check_labels
+from pyswarm.manager.control.validate.labels import check_driver_options, check_labels
 
 MAX_MODE = 0o777
 
@@ -39,6 +39,7 @@ def _check_templating(driver: Driver | None) -> None:
         return
     if driver.name != "golang":
         raise InvalidArgument(f'invalid template driver "{excerpt(driver.name)}": golang is the only one there is')
+    check_driver_options(driver.options)
 
 
 def check_file_update(old: SecretSpec | ConfigSpec, new: SecretSpec | ConfigSpec) -> None:

@@ -285,6 +285,14 @@ ATTEMPTS: dict[str, Callable[[Host, int], Awaitable[Any]]] = {
     "Registry logins | #": logins,
     "Registry logins * with #": lambda host, n: host.login("x" * n),
     "The default log driver * | #": log_driver_bytes,
+    "The options of a network | #": lambda host, n: host.ask(
+        "POST", "/networks/create", {"Name": new_id(), "Driver": "overlay", "Options": {"k": "x" * (n - 1)}}
+    ),
+    "The options of a secret's or config's template driver | #": lambda host, n: host.ask(
+        "POST",
+        "/configs/create",
+        {"Name": new_id(), "Data": "eA==", "Templating": {"Name": "golang", "Options": {"k": "x" * (n - 1)}}},
+    ),
     "An object's labels | #": label_bytes,
     "An object's labels * name can have #": lambda host, n: host.service(Labels={"k" * n: ""}),
     "An object's labels * its value #": lambda host, n: host.service(Labels={"k": "x" * n}),
