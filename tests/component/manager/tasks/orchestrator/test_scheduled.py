@@ -14,7 +14,16 @@ from support.user import User
 
 from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types import JobStatus, Placement, Service, ServiceSpec, Task, TaskState, timestamp
+from pyswarm.common.types import (
+    JobStatus,
+    Placement,
+    RestartPolicy,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskState,
+    timestamp,
+)
 from pyswarm.common.types.service import ScheduleStatus, ServiceStop
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.monitoring.status.services import examine, service_problem
@@ -81,6 +90,19 @@ async def test_a_job_without_a_schedule_keeps_its_last_runs_too(job: Job, mode: 
     assert sorted(set(job.runs)) == [3, 4, 5, 6, 7]
     assert {task.status.state for task in job.tasks} == {TaskState.COMPLETE}
     assert job.problem == ""
+
+
+async def test_the_failures_of_an_earlier_run_do_not_count_for_the_next_run(job: Job) -> None:
+    await job.create("", "crash")
+    for run in (1, 2):
+        await job.update(force_update=run, restart_policy=RestartPolicy(condition="on-failure", max_attempts=1))
+        await job.clock.advance(60)
+        assert job.runs.count(run) == 2
+        assert job.problem
+    await job.update(container_spec=replace(job.spec.task_template.container_spec, image="once"))
+    assert job.problem == ""
+    await job.clock.advance(60)
+    assert (job.runs, job.problem) == ([1, 1, 2, 2, 3], "")
 
 
 async def test_it_runs_when_it_is_due_and_keeps_the_last_runs(job: Job) -> None:
