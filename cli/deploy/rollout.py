@@ -9,6 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.remote.ssh_config import direct_hostname, ipv4_addrs
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.builds import builds_of
+from pyswarm.cli.composefile.cluster.own_names import written_names
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
@@ -105,8 +106,8 @@ def _declare_names(client: Client, project: Project, translation: Translation) -
     """Declares the names of all services in the Compose files, even of those that are not selected or enabled."""
     lasting = [spec for spec in translation.stack.services if ONE_OFF_LABEL not in spec["Labels"]]
     one_offs = {spec["Name"] for spec in translation.stack.services} - {spec["Name"] for spec in lasting}
-    keys = [key for key in project.all_services if service_name(project.name, key) not in one_offs]
-    declare_names(client, project.name, keys, lasting)
+    names = [name for name in written_names(project) if service_name(project.name, name) not in one_offs]
+    declare_names(client, project.name, names, lasting)
 
 
 def _build_images(client: Client, project: Project, *, force: bool, quiet: bool) -> list[str]:

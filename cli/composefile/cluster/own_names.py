@@ -50,19 +50,25 @@ def declare_numbered_names(project: Project, name: str, service: Config, notices
     candidates = re.findall(rf"{re.escape(project.name)}-([\w.-]+)-([0-9]+)", text)
     for other, number in candidates:
         numbered = f"{project.name}-{other}-{number}"
-        if other in project.all_services and _hosts_in(text, [numbered]) and not _is_written(project, numbered):
+        if (
+            other in project.all_services
+            and _hosts_in(text, [numbered])
+            and numbered not in written_names(project)
+        ):
             notices.declare("numbered-name", name, name=numbered, service=other)
 
 
-def _is_written(project: Project, host: str) -> bool:
-    """Returns whether the files give a service this name, so that the name resolves in a swarm too."""
-    for key, service in project.all_services.items():
-        aliases = [
-            alias for each in service.get("networks", {}).values() for alias in (each or {}).get("aliases", ())
-        ]
-        if host in (key, service.get("container_name"), service.get("hostname"), *aliases):
-            return True
-    return False
+def written_names(project: Project) -> set[str]:
+    """Returns the names that the files give to services, and that resolve in a swarm too. The services that
+    profiles or the command line have left out count as well.
+    """
+    names = set(project.all_services)
+    for service in project.all_services.values():
+        names.update(service[key] for key in ("container_name", "hostname") if service.get(key))
+        names.update(link.rpartition(":")[2] for link in service.get("links", ()))
+        for attached in service.get("networks", {}).values():
+            names.update((attached or {}).get("aliases", ()))
+    return names
 
 
 def _settings_and_check(service: Config) -> tuple[str, str]:

@@ -45,6 +45,7 @@ def keep_names_of(tx: Transaction, removed: Service) -> None:
         declare_names(tx, stack, ())
     elif ONE_OFF_LABEL not in removed.spec.labels:
         stored = tx.view.declared_names.get(stack)
-        networks = (attached for version in versions_of(removed).running for attached in version.template.networks)
-        aliases = [alias for attached in networks for alias in attached.aliases]
-        declare_names(tx, stack, [*aliases, *(stored.names if stored is not None else ())])
+        templates = [version.template for version in versions_of(removed).running]
+        names = [alias for template in templates for attached in template.networks for alias in attached.aliases]
+        names += [template.container_spec.hostname for template in templates]
+        declare_names(tx, stack, [*names, *(stored.names if stored is not None else ())])

@@ -61,6 +61,30 @@ async def test_a_service_that_is_not_deployed_keeps_its_name(swarm: ComposeSwarm
     assert resolved(swarm) == ""
 
 
+@pytest.mark.parametrize(
+    ("of_web", "of_postgres"),
+    [
+        ({}, {"container_name": "db"}),
+        ({}, {"hostname": "db"}),
+        ({}, {"networks": {"default": {"aliases": ["db"]}}}),
+        ({"links": ["postgres:db"]}, {}),
+    ],
+)
+async def test_a_service_that_is_not_deployed_keeps_its_other_names(
+    swarm: ComposeSwarm, of_web: dict[str, Any], of_postgres: dict[str, Any]
+) -> None:
+    write(swarm, web=WEB | of_web, postgres=DB | of_postgres)
+    await swarm.compose(*UP, "--no-deps", "web")
+    assert resolved(swarm) == ""
+
+
+async def test_a_removed_service_keeps_its_hostname(swarm: ComposeSwarm) -> None:
+    write(swarm, web=WEB, postgres={**DB, "hostname": "db"})
+    await docker(swarm.api.rig, *stack_deploy(swarm))
+    await docker(swarm.api.rig, "service", "rm", "app_postgres")
+    assert resolved(swarm) == ""
+
+
 async def test_the_files_decide_even_if_no_service_changes(swarm: ComposeSwarm) -> None:
     write(swarm, web=WEB)
     await swarm.compose(*UP)
