@@ -102,6 +102,8 @@ class Deployment(Object, frozen=True):
     is_observed: bool = False
     #: The services without a job's mode that had run to their end when the next deployment began.
     ended: tuple[str, ...] = ()
+    #: The stack's ``DeclaredNames`` when the next deployment began. Empty if they are not known.
+    declared_names: Annotated[tuple[str, ...], Since(11)] = ()
 
 
 class DeploymentFile(Object, frozen=True):

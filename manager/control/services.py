@@ -429,14 +429,17 @@ class ServiceChanges:
             warnings += ignored_address_warnings(built.spec, before.spec)
         return StoredService(view.services.get(built.id) or built, warnings)
 
-    async def remove(self, ref: str) -> list[str]:
-        """Removes the service; the orchestrator ends its tasks. Returns warnings."""
+    async def remove(self, ref: str, *, is_rollback: bool = False) -> list[str]:
+        """Removes the service; the orchestrator ends its tasks. Returns warnings. Its stack keeps the service's
+        short names, unless a rollback removes the service.
+        """
 
         def build(tx: Transaction) -> list[str]:
             service = callers_view(tx.view).services.find(ref)
             release_service(tx, service)
             tx.delete(service)
-            keep_names_of(tx, service)
+            if not is_rollback:
+                keep_names_of(tx, service)
             update_closed_paths(tx, service, None)
             return list(loss_warnings(tx.view, callers_view(tx.view), service))
 

@@ -27,7 +27,7 @@ from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks,
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.tasks.deployments import observed, records
-from pyswarm.manager.tasks.deployments.declared_names import declare_names
+from pyswarm.manager.tasks.deployments.declared_names import declare_names, return_to_names
 from pyswarm.manager.tasks.deployments.ended import record_ended
 from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, is_settling, rollback_target
 from pyswarm.manager.tasks.deployments.observer import settle, update_with_files
@@ -98,6 +98,7 @@ class ProjectHistory(ControlHandlers):
         def build(tx: Transaction) -> None:
             records.begin(tx, snapshot, new, backups)
             record_ended(tx, request.name)
+            return_to_names(tx, request.name, note.rollback_to)
 
         try:
             await update_with_files(self._store, snapshot, build)

@@ -192,7 +192,8 @@ class ProjectRollback(ControlHandlers):
             method = f"{'Create' if file.is_new else 'Update'}{file.kind.capitalize()}"
             await step(method, file.name, partial(self._put_file, project, file))
         for name in _removed_first(plan):
-            warnings += await step(calls.REMOVE_SERVICE.name, name, partial(self._services.remove, name))
+            remove = partial(self._services.remove, name, is_rollback=True)
+            warnings += await step(calls.REMOVE_SERVICE.name, name, remove)
         for name in (c.wanted.name for c in plan.services if c.wanted.name in plan.ended and not c.is_created):
             await step(calls.STOP_SERVICE.name, name, partial(self._stop, name))
         for spec in releasing_specs(self._store.view, plan):

@@ -4,8 +4,9 @@
    services. They replace the stored names.
 2. A service that is removed adds its names, because Docker's client sends none. It does not during a deployment by
    pyswarm's client, whose files no longer have the service.
-3. The names end with the stack's last service.
-4. Nothing is stored while a manager runs the previous release.
+3. A rollback returns to the names of its deployment, if those are known. The services that it removes add none.
+4. The names end with the stack's last service.
+5. Nothing is stored while a manager runs the previous release.
 """
 
 from collections.abc import Iterable
@@ -18,6 +19,7 @@ from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Service
 from pyswarm.common.types.deployment import DeclaredNames
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.deployments.observed import is_announced
 
 _MAX_NAME_CHARS = 63
@@ -34,6 +36,13 @@ def declare_names(tx: Transaction, stack: str, names: Iterable[str]) -> None:
         tx.delete(stored)
     elif short != stored.names:
         tx.update(replace(stored, names=short))
+
+
+def return_to_names(tx: Transaction, stack: str, number: int) -> None:
+    """Gives a stack the names of its deployment ``number``, to which a rollback returns."""
+    for deployment in history_of(tx.view, stack):
+        if deployment.number == number and deployment.declared_names:
+            declare_names(tx, stack, deployment.declared_names)
 
 
 def keep_names_of(tx: Transaction, removed: Service) -> None:

@@ -60,7 +60,9 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
             name for name in previous.spec.stopped if name in now.spec.stopped or not now.spec.services
         )
         spec = replace(previous.spec, files=_with_rotated(tx.view, previous, now), stopped=stopped)
-        tx.update(replace(previous, spec=spec, state=state, backups=tuple(backups)))
+        declared = tx.view.declared_names.get(project)
+        names = declared.names if declared is not None else previous.declared_names
+        tx.update(replace(previous, spec=spec, state=state, backups=tuple(backups), declared_names=names))
     _delete(tx, (old for old in expired(history) if old.number != new.note.rollback_to))
     tx.create(_numbered(replace(new, spec=DeploymentSpec(name=project)), history[-1].number + 1 if history else 1))
 

@@ -99,6 +99,19 @@ async def test_the_files_decide_even_if_no_service_changes(swarm: ComposeSwarm) 
     assert resolved(swarm) == "blog_db"
 
 
+@pytest.mark.parametrize(("earlier", "expected"), [({}, "blog_db"), ({"db": DB}, "")])
+async def test_a_rollback_returns_to_the_names_of_its_deployment(
+    swarm: ComposeSwarm, earlier: dict[str, Any], expected: str
+) -> None:
+    write(swarm, web=WEB, **earlier)
+    await swarm.compose("up", "--pull=never", "web")
+    write(swarm, web=WEB, db=DB)
+    await swarm.compose("up", "--pull=never")
+    assert resolved(swarm) == "app_db"
+    await swarm.compose("rollback")
+    assert resolved(swarm) == expected
+
+
 async def test_a_stack_of_dockers_client_keeps_the_name_of_a_removed_service(swarm: ComposeSwarm) -> None:
     write(swarm, web=WEB, db=DB)
     await docker(swarm.api.rig, *stack_deploy(swarm))
