@@ -96,6 +96,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "control/test_declared_names.py::test_a_stack_of_dockers_client_keeps_the_name_of_a_removed_service",
     ),
     safeguard(
+        "left-out-service-frees-its-alias",
+        "a stack keeps the aliases of a service that is not deployed",
+        "_declare_names",
+        "written_names(project)",
+        "project.all_services",
+        "control/test_declared_names.py::test_a_service_that_is_not_deployed_keeps_its_other_names",
+    ),
+    safeguard(
         "unknown-client-leaves-its-stack",
         "a client of unknown stack gets no name that its stack may declare",
         "ClusterNames._is_in_several_stacks",

@@ -62,7 +62,7 @@ async def test_a_service_that_is_not_deployed_keeps_its_name(swarm: ComposeSwarm
 
 
 @pytest.mark.parametrize(
-    ("of_web", "of_postgres"),
+    ("of_worker", "of_postgres"),
     [
         ({}, {"container_name": "db"}),
         ({}, {"hostname": "db"}),
@@ -71,10 +71,10 @@ async def test_a_service_that_is_not_deployed_keeps_its_name(swarm: ComposeSwarm
     ],
 )
 async def test_a_service_that_is_not_deployed_keeps_its_other_names(
-    swarm: ComposeSwarm, of_web: dict[str, Any], of_postgres: dict[str, Any]
+    swarm: ComposeSwarm, of_worker: dict[str, Any], of_postgres: dict[str, Any]
 ) -> None:
-    write(swarm, web=WEB | of_web, postgres=DB | of_postgres)
-    await swarm.compose(*UP, "--no-deps", "web")
+    write(swarm, web=WEB, worker=WEB | of_worker, postgres=DB | of_postgres)
+    await swarm.compose(*UP, "web")
     assert resolved(swarm) == ""
 
 
