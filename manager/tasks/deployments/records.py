@@ -22,7 +22,7 @@ from pyswarm.common.types.deployment import (
     DeploymentState,
 )
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.manager.tasks.deployments.health import state_of
+from pyswarm.manager.tasks.deployments.health import state_of, was_undone
 from pyswarm.manager.tasks.deployments.history import attempts, expired, history_of
 from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, credentials_of, name_of
 
@@ -74,7 +74,7 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
     A deployment that has not touched the volumes' data is deleted instead if it has left no services, or if
     ``now`` equals what the previous deployment has recorded. The previous deployment then becomes the newest one
     again. But a deployment with equal specs is recorded if it follows an unsuccessful rollback, and does not
-    repeat that rollback.
+    repeat that rollback, or if it follows a deployment that has failed by an automatic rollback.
     """
     *earlier, present = history_of(tx.view, now.spec.name)
     previous = earlier[-1] if earlier else None
@@ -83,7 +83,7 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
     if previous is not None and (
         previous not in attempts(earlier) or previous.note.rollback_to == present.note.rollback_to
     ):
-        is_same = is_same or previous.spec == now.spec
+        is_same = is_same or (previous.spec == now.spec and not _has_failed_for_good(tx.view, previous))
     if not is_same or present.note.data_changes or present.note.with_data:
         tx.update(replace(present, spec=now.spec, state=state))
     else:
@@ -144,6 +144,13 @@ def delete_unused_files(tx: Transaction, project: str) -> None:
     for file in list(tx.view.deployment_files.values()):
         if file.project == project and file.id not in used:
             tx.delete(file)
+
+
+def _has_failed_for_good(view: View, deployment: Deployment) -> bool:
+    """Returns whether a failed deployment cannot become healthy, as one of its updates has been rolled back."""
+    services = filter(None, (view.services.by_name(spec.name) for spec in deployment.spec.services))
+    is_undone = any(was_undone(service, deployment.created_at) for service in services)
+    return deployment.state is DeploymentState.FAILED and is_undone
 
 
 def _with_rotated(view: View, previous: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:

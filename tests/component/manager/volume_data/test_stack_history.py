@@ -315,6 +315,9 @@ def test_a_release_that_the_swarm_rolls_back_is_one_failed_entry(world: World) -
         {"web": "web:1"},
         {1: "healthy", 2: "healthy", 3: "failed"},
     )
+    for _ in range(2):
+        ok(world, "stack", "rollback", "app", "2")
+        assert history(world, "Status") == {1: "healthy", 2: "healthy", 3: "failed", 4: "healthy"}
 
 
 def test_service_rollback_is_a_healthy_deployment(world: World) -> None:
