@@ -9,6 +9,7 @@ from datetime import datetime
 
 from pyswarm.common.command_lines import option, stack_or_compose
 from pyswarm.common.text import abridged
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.history import attempts, histories, is_half_done, is_of_project
@@ -26,7 +27,8 @@ def unfinished_rollbacks(view: View, now: datetime) -> Iterator[Problem]:
             continue
         began_at, number = attempts(history)[0].created_at, present.note.rollback_to
         services = (service for service in data.services_of(view, project) if not service.spec.mode.is_job)
-        stopped = [service.spec.name for service in services if service.stopped and service.stopped.at >= began_at]
+        ended_at = _last_work_at(view, present)
+        stopped = [s.spec.name for s in services if s.stopped and began_at <= s.stopped.at <= ended_at]
         if not stopped:
             continue
         arguments, is_stack = (option("--data"), str(number)), not is_of_project(history)
@@ -42,3 +44,14 @@ def unfinished_rollbacks(view: View, now: datetime) -> Iterator[Problem]:
             remedy="Repeat the rollback. A deployment would run its code on the data that was restored.",
             commands=(stack_or_compose(project, "rollback", *arguments, is_stack=is_stack),),
         )
+
+
+def _last_work_at(view: View, present: Deployment) -> datetime:
+    """Returns the latest known time at which the rollback was at work. A later stop of a service is a user's.
+
+    Operations are deleted after a day, so the history and the volumes' last replacements count too.
+    """
+    project = present.spec.name
+    restores = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (restore.KIND, project))
+    swaps = filter(None, (volume.replacement for volume in data.volumes_of(view, project)))
+    return max([present.updated_at, *(op.updated_at for op in restores), *(swap.at for swap in swaps)])

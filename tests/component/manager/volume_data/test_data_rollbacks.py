@@ -128,6 +128,9 @@ def test_a_cancelled_restore_calls_the_rollback_off(world: World) -> None:
         world.wait(120)
     assert (running(world), volume(world).data, unfinished(world.store.view)) == (SECOND, (2,), [])
     assert STOPPED not in world.pyswarm("status").output
+    world.post("/pyswarm/services/app_added/stop", None)
+    world.wait(30)
+    assert STOPPED not in world.pyswarm("status").output, "the rollback has not stopped this service"
 
 
 @pytest.mark.parametrize("job", ["backup_restore", "replacement_swap"])
@@ -176,6 +179,15 @@ def test_the_client_makes_the_steps_while_a_manager_runs_the_previous_release(wo
         repeat_as_status_says(world)
 
 
+def test_the_status_reports_a_stopped_stack_after_its_operations_are_deleted(world: World) -> None:
+    with previous_release():
+        begin_and_die(world)
+        world.wait(60)
+    ended = list(world.store.view.operations.values())
+    world.run(world.store.update(lambda tx: [tx.delete(op) for op in ended]))
+    assert STOPPED in world.pyswarm("status").output
+
+
 def test_diff_shows_a_stopped_service_that_a_deployment_would_start(world: World) -> None:
     world.post("/pyswarm/services/app_added/stop", None)
     outcome = world.pyswarm("stack", "diff", "--exit-code", *files(world, SECOND))
@@ -183,3 +195,12 @@ def test_diff_shows_a_stopped_service_that_a_deployment_would_start(world: World
     ok(world, "stack", "deploy", *files(world, SECOND))
     world.wait(10)
     ok(world, "stack", "diff", "--exit-code", *files(world, SECOND))
+
+
+def test_the_history_records_other_clients_after_the_rollback_of_a_killed_client(world: World) -> None:
+    begin_and_die(world)
+    world.wait(120)
+    ok(world, "service", "update", "--detach", "--no-resolve-image", "--image=web:3", "app_web")
+    world.wait(120)
+    images = [entry.spec.services[-1].image for entry in history_of(world.store.view, "app")]
+    assert images == ["web:1", "web:2", "web:1", "web:3"]
