@@ -18,6 +18,8 @@ class ProjectBackupRequest(Object, frozen=True):
     is_first: bool = False
     #: Whether the backup waits for a slow measurement of data whose size is unknown, and does not leave it out.
     waits_for_sizes: bool = False
+    #: Whether only the volumes that one task writes form a set, so that a failure affects no other task's volumes.
+    is_by_task: bool = False
 
     @property
     def is_automatic(self) -> bool:

@@ -41,7 +41,9 @@ async def back_up(request: web.Request) -> web.Response:
     response says what was started and what was left out.
     """
     options = replace(
-        await _options(request, ProjectBackupRequest), waits_for_sizes=flag(request, "waitsForSizes")
+        await _options(request, ProjectBackupRequest),
+        waits_for_sizes=flag(request, "waitsForSizes"),
+        is_by_task=flag(request, "byTask"),
     )
     return await _answer(request, calls.BACKUP_PROJECT, options)
 

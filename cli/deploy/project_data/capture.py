@@ -3,6 +3,7 @@
 1. A deployment that may change data (``planning/data_changes.py``) waits until its backup is stored. If the backup
    fails or is incomplete, nothing is deployed.
 2. A deployment that gives a service a new image does the same for the *guarded* data, which that service writes.
+   A backup set fails as a whole, so a failed set with other data too is repeated with one set for each task.
 3. For all other data, a deployment waits until it is *captured*, so that later writes no longer get into the
    backup. The backup is then usually stored in the background. If it fails or leaves data out, the deployment goes
    on, as it may be the repair, and the command's last lines say what a rollback cannot bring back.
@@ -55,6 +56,10 @@ class _WorthRepeating(CliError):
     """
 
 
+class _WorthDividing(CliError):
+    """A backup set has failed that has guarded and other data, and the other data may be the cause."""
+
+
 class DeploymentBackup:
     """The backup that one deployment takes of the project's data that has a backup schedule."""
 
@@ -69,6 +74,7 @@ class DeploymentBackup:
         self._hint = f" (to skip the backup, use {skip_option})"
         self._risk = DataRisk()
         self._is_repeated = False
+        self._is_by_task = False
         #: The volumes that the backup covers, each with its newest earlier backup.
         self._parts: list[Any] = []
         #: The IDs of the operations that store the captured data in the background.
@@ -100,7 +106,10 @@ class DeploymentBackup:
             answer = self._begin(waits_for_sizes=waits_for_sizes)
             if listed := [*answer.get("Parts", []), *answer.get("LeftOut", [])]:
                 is_guarded = bool(risk.guarded(listed))
-            return self._complete(answer, must_succeed=must_succeed, until_stored=uses_volumes or must_succeed)
+            with suppress(_WorthDividing):
+                return self._complete(answer, must_succeed=must_succeed, until_stored=uses_volumes or must_succeed)
+            self._is_by_task = True
+            return attempt(waits_for_sizes=waits_for_sizes)
 
         try:
             with suppress(_WorthRepeating):
@@ -144,7 +153,8 @@ class DeploymentBackup:
         self._check_stored()
 
     def _begin(self, *, waits_for_sizes: bool) -> Any:
-        return self._ask({"IsForDeployment": True}, waitsForSizes=str(int(waits_for_sizes)))
+        query = {"waitsForSizes": str(int(waits_for_sizes)), "byTask": str(int(self._is_by_task))}
+        return self._ask({"IsForDeployment": True}, **query)
 
     def _ask(self, request: dict[str, Any], **query: str) -> Any:
         return ask(self._client, self._project, "backup", request, gives_up=True, hint=self._hint, **query)
@@ -216,13 +226,15 @@ class DeploymentBackup:
         """Warns of a backup operation that has failed or stalled. Raises CliError instead if the deployment needs
         that operation, or if a second backup may succeed.
         """
-        guarded, now = self._guarded_by(backup["ID"]), datetime.now(UTC)
+        parts, guarded, now = self._parts_of(backup["ID"]), self._guarded_by(backup["ID"]), datetime.now(UTC)
         is_too_large = ErrorCause.TOO_LARGE in backup["Causes"]
         is_over_limit = is_too_large or ErrorCause.SHORT_PAUSE in backup["Causes"]
         is_needed = not all(is_over_limit and has_recent_default_backup(part, now) for part in guarded)
-        if is_needed or (is_too_large and not self._is_repeated):
-            _give_up(backup, reason)
-        warn_last(_left_out_warnings([{**part, "Reason": reason} for part in self._parts_of(backup["ID"])]))
+        if is_too_large and not self._is_repeated:
+            raise _WorthRepeating(reason)
+        if is_needed:
+            raise _WorthDividing(reason) if guarded != parts and not self._is_by_task else CliError(reason)
+        warn_last(_left_out_warnings([{**part, "Reason": reason} for part in parts]))
 
     def _refusal(self, cause: CliError) -> CliError:
         return CliError(

@@ -62,9 +62,9 @@ class ProjectDataControl(ControlHandlers):
 
         def build(tx: Transaction) -> ProjectData:
             caller, volumes = _caller(tx.view, project), data.volumes_of(tx.view, project)
-            shared = shared_with_others(tx.view, caller, project)
-            own = [volume for volume in volumes if volume not in shared]
-            begun = backup.begin(tx, project, own, wanted, measurements)
+            shared = backup.covered(tx.view, shared_with_others(tx.view, caller, project), wanted)
+            others = [volume for volume in volumes if volume not in shared]
+            begun = backup.begin(tx, project, others, wanted, measurements)
             refused = (
                 data.with_newest_backup(tx.view, volume, choice.why_withheld(tx.view, volume, project))
                 for volume in shared

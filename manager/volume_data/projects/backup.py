@@ -83,6 +83,11 @@ def to_measure(view: View, volumes: Sequence[Volume], request: ProjectBackupRequ
     return [candidate.volume for candidate in candidates if _needs_survey(view, candidate)]
 
 
+def covered(view: View, volumes: Sequence[Volume], request: ProjectBackupRequest) -> list[Volume]:
+    """Returns those of the volumes that the requested backup is for, whether it can take them or not."""
+    return [candidate.volume for candidate in _candidates(view, volumes, request)]
+
+
 def begin(
     tx: Transaction,
     project: str,
@@ -102,8 +107,8 @@ def begin(
     }
     skipped_ids = frozenset() if request.waits_for_sizes else measurements.slow
     if awaited := _awaited(view, candidates, omissions, skipped_ids):
-        covered = tuple(data.with_newest_backup(view, candidate.volume) for candidate in candidates)
-        return ProjectData(parts=covered, waits_for=awaited)
+        newest = tuple(data.with_newest_backup(view, candidate.volume) for candidate in candidates)
+        return ProjectData(parts=newest, waits_for=awaited)
     parts, ready = {}, []
     for candidate in candidates:
         omission = omissions[candidate.volume.id] or _Omission(_NOT_MEASURED, is_unmeasured=True)
@@ -272,7 +277,9 @@ def _sets_of(
             alone.append([candidate])
         else:
             joining[candidate.volume.id] = candidate
-    divided = sets.divided(view, [candidate.volume for candidate in joining.values()])
+    volumes = [candidate.volume for candidate in joining.values()]
+    parts = sets.by_writers(view, volumes) if request.is_by_task else [volumes]
+    divided = (together for part in parts for together in sets.divided(view, part))
     return [[joining[volume.id] for volume in together] for together in divided] + alone
 
 

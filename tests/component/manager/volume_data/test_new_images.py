@@ -15,6 +15,7 @@ from support.simulated.world import World
 from pyswarm.cli.deploy.project_data import capture, stalls
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import User
 from pyswarm.common.types.backup import BackupSetOrder, BackupSetResult
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.tasks.deployments.history import history_of
@@ -225,3 +226,49 @@ def test_a_manual_backup_waits_for_that_of_a_deployment(world: World) -> None:
         assert "still being stored" in deploy(world, "web:2")
         assert "waiting for the backup of a deployment" in ok(world, "volume", "backup", "app_other")
     assert backed_up(world) == {"app_own", "app_other"}
+
+
+def deploy_group(world: World, image: str) -> str:
+    """Deploys web and another service, whose volumes are in one backup set, as both services read a third."""
+    services = {
+        name: {
+            "image": its_image,
+            "volumes": [f"{volume}:/data", "common:/common:ro"],
+            "deploy": {"placement": {"constraints": ["node.hostname==h1"]}},
+        }
+        for name, its_image, volume in (("web", image, "own"), ("files", "files", "other"))
+    }
+    world.write_project(services, {name: {"labels": HOURLY} for name in ("own", "other", "common")})
+    output = ok(world, "compose", "up", "-d", "--pull=never")
+    world.wait(5)
+    for name in ("app_own", "app_other"):
+        world.host("h1").volumes[name].data += (1,)
+    return output
+
+
+@pytest.mark.parametrize("job", ["backup_capture", "backup_create_set"])
+def test_the_data_of_another_service_in_the_same_set_stops_no_new_image(world: World, job: str) -> None:
+    deploy_group(world, "web:1")
+    with failing(job, "app_own"), pytest.raises(AssertionError, match=REFUSAL.format("it went wrong")):
+        deploy_group(world, "web:2")
+    with failing(job, "app_other"):
+        assert "'rollback --data' will not work" in deploy_group(world, "web:2")
+    kept_ids = history_of(world.store.view, "app")[0].backups
+    assert "app_own" in {b.spec.name for b in world.store.view.backups.values() if b.original_id in kept_ids}
+
+
+@pytest.mark.parametrize("labels", [HOURLY, {"pyswarm.backup-every": "0"}], ids=["schedule", "no schedule"])
+def test_data_that_a_limited_user_may_not_back_up_counts_only_with_a_schedule(
+    world: World, labels: dict[str, str]
+) -> None:
+    deploy(world, "web:1", labels=labels)
+    guest = ("--name=guest", "--mount=src=app_own,dst=/data", "--constraint=node.hostname==h1")
+    ok(world, "service", "create", "--detach", "--no-resolve-image", *guest, "guest")
+    world.wait(10)
+    with world.as_user(User(name="ann", role="operator", stacks=("app",))):
+        if labels == HOURLY:
+            with pytest.raises(AssertionError, match=REFUSAL.format("other stacks")):
+                deploy(world, "web:2", labels=labels)
+        else:
+            deploy(world, "web:2", labels=labels)
+            assert image_of_web(world) == "web:2"
