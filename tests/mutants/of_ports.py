@@ -118,6 +118,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "control/test_domain_bypass.py::test_a_rollback_keeps_the_protection_and_the_port_closed",
     ),
     safeguard(
+        "removed-service-returns-with-a-bypass",
+        "a rollback creates a removed service without its bypassing port",
+        "plan_rollback",
+        "if spec.name not in present and not successors:",
+        "if False:",
+        "control/test_domain_bypass.py::test_a_removed_service_returns_with_the_port_closed",
+    ),
+    safeguard(
         "unchanged-bypass-is-deployed",
         "a project with a bypassing port is refused even if that service is unchanged",
         "Planner._require_no_bypass",

@@ -81,7 +81,7 @@ LACKING_COMMANDS = {
     "pause": "use 'pyswarm compose stop', or 'docker pause' on the task's node",
     "publish": "use 'docker compose publish', which needs no swarm",
     "push": "built images reach all nodes without a registry; for one, use 'docker compose push' on the manager",
-    "scale": "use 'pyswarm compose up -d --scale SERVICE=NUMBER'",
+    "scale": "use 'pyswarm service scale PROJECT_SERVICE=NUMBER'",
     "unpause": "use 'pyswarm compose start', or 'docker unpause' on the task's node",
     "volumes": "use 'pyswarm volume ls --filter label=com.docker.stack.namespace=PROJECT'",
     "watch": "run 'pyswarm compose up -d' after a change: it builds and updates only what differs",

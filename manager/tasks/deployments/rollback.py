@@ -86,6 +86,8 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
         for now in [present_specs[spec.name]] if spec.name in present else successors:
             image_ports = image_ports_of(view.tasks.by_service(present[now.name].id))
             returning = without_new_bypass(returning, now, image_ports)
+        if spec.name not in present and not successors:
+            returning = without_new_bypass(returning, ServiceSpec(), ())  # none of its ports is open now
         wanted.append(returning)
     created = [spec.name for spec in wanted if spec.name not in present]
     _require_free(view, created, () if with_data else later)

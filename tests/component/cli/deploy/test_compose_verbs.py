@@ -311,7 +311,7 @@ async def test_up_to_date_is_said_only_of_the_whole_project(swarm: ComposeSwarm)
 
 
 async def test_other_commands_name_what_to_use(swarm: ComposeSwarm) -> None:
-    assert "use 'pyswarm compose up -d --scale" in await swarm.compose("scale", "web=2", code=1)
+    assert "use 'pyswarm service scale" in await swarm.compose("scale", "web=2", code=1)
     assert "compose diff" in await swarm.compose("--dry-run", "up", code=1)
     short = await swarm.compose("--progress", "plain", "version", "--short")
     assert json.loads(await swarm.compose("version", "-f", "json")) == {"version": f"v{short.strip()}"}

@@ -12,8 +12,10 @@ from support.compose_swarm import ComposeSwarm, compose_swarm
 from pyswarm.cli.deploy.planning.protection import require_no_bypass_in_new
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.causes import UpdateCause, UpdateFacts
+from pyswarm.common.domains.labels import protection_of
 from pyswarm.common.services.published_ports import ports_of
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.orchestrator.actions import RollBack
 from pyswarm.manager.tasks.orchestrator.rollback import roll_back
 
@@ -94,6 +96,7 @@ async def test_an_open_port_is_reported_and_stops_only_the_deployment_of_its_fil
     assert "app_web publishes a port that bypasses" in await swarm.pyswarm("status", code=1)
     assert REFUSAL in await up(swarm, SITE | ALLOW, "8080:80", code=1)
 
+    assert "'pyswarm service scale PROJECT_SERVICE=NUMBER'" in await swarm.compose("scale", "web=2", code=1)
     await swarm.pyswarm("service", "scale", "-d", "app_web=2")
     assert REFUSAL in await swarm.pyswarm(*UPDATE, "--env-add=A=1", "app_web")
     await swarm.pyswarm("service", "rollback", "-d", "app_web")
@@ -128,6 +131,20 @@ async def test_a_rollback_keeps_the_protection_and_the_port_closed(swarm: Compos
         await swarm.store.update(lambda tx: tx.update(roll_back(tx, tx.view.services.find("app_web"), failure)))
     assert published(swarm) == [2222]
     assert swarm.service("web").endpoint.domain_options.is_protected
+
+
+async def test_a_removed_service_returns_with_the_port_closed(swarm: ComposeSwarm) -> None:
+    await up(swarm, SITE, "8080:80", "2222:22")
+    await protect_as_an_earlier_release(swarm)
+    other = {"other": {"image": "web", "deploy": QUICK}}
+    swarm.write(other)
+    await swarm.compose("up", "--pull=never")
+    recorded = history_of(swarm.store.view, "app")[-1]
+    assert any(protection_of(spec) for spec in recorded.spec.services)
+    await swarm.compose("up", "--pull=never", "--remove-orphans")
+
+    assert "keeps port 8080 closed" in await swarm.compose("rollback", str(recorded.number))
+    assert published(swarm) == [2222]
 
 
 async def test_canaries_leave_no_bypass_to_the_stable_version_or_to_the_promotion(swarm: ComposeSwarm) -> None:
