@@ -237,7 +237,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "roll_back",
         "require_no_further_writer(back, service)",
         "pass",
-        "control/test_second_replicas.py::test_several_replicas_are_updated_and_scaled_down_but_do_not_return",
+        "control/test_second_replicas.py::test_a_failed_update_does_not_return_two_replicas_to_one_volume",
     ),
     safeguard(
         "stable-database-is-scaled",

@@ -24,6 +24,7 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, inne
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import is_off_host_disk, local_options
 from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import Mount, Service, ServiceSpec, Task, TaskSpec
 from pyswarm.manager.consensus.state.taskhistory import may_have_run
@@ -38,6 +39,18 @@ def require_no_further_writer(service: Service, before: Service | None) -> None:
     earlier = _running_specs(before) if before is not None else []
     for spec in _running_specs(service):
         require_one_writer(spec, earlier)
+
+
+def without_further_writer(previous: ServiceSpec, service: Service) -> ServiceSpec:
+    """Returns ``previous``, the spec to which the service's failed update returns, with the service's present
+    number of replicas if its own would add a replica on a known database's data and the present number is lower.
+    """
+    try:
+        require_one_writer(previous, _running_specs(service))
+    except InvalidArgument:
+        if service.spec.replicas < previous.replicas:
+            return replace(previous, mode=service.spec.mode)
+    return previous
 
 
 def _running_specs(service: Service) -> list[ServiceSpec]:

@@ -27,7 +27,10 @@ from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.fileversions.following import followed, with_versions
 from pyswarm.manager.resources.fileversions.leaving import leave
-from pyswarm.manager.resources.volume_records.shared_databases import require_no_further_writer
+from pyswarm.manager.resources.volume_records.shared_databases import (
+    require_no_further_writer,
+    without_further_writer,
+)
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, rolling_back
@@ -59,6 +62,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     previous = with_canary_count(_before_rotation(service, spec), service.spec)
     spec = with_present_addresses(previous, service.spec, _unusable_ports(tx.view, service, action.facts))
     keeps_addresses = spec != previous
+    spec = without_further_writer(spec, service)
     kept = kept_by_automatic_rollback(service.spec, spec)
     protected = replace(spec, labels=spec.labels | kept)
     spec = without_new_bypass(protected, service.spec, image_ports_of(tx.view.tasks.by_service(service.id)))

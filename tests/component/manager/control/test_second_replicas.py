@@ -68,7 +68,18 @@ async def test_several_replicas_are_updated_and_scaled_down_but_do_not_return(sw
     assert REFUSAL in await swarm.compose("rollback", code=1)
     failure = RollBack(UpdateFacts(UpdateCause.TASK_FAILED))
     await swarm.store.update(lambda tx: tx.update(roll_back(tx, tx.view.services.find("app_db"), failure)))
-    assert swarm.service("db").spec.replicas == 1
+    spec = swarm.service("db").spec
+    assert (spec.replicas, "A=2" in spec.task_template.container_spec.env) == (1, False)
+
+
+async def test_a_failed_update_does_not_return_two_replicas_to_one_volume(swarm: ComposeSwarm) -> None:
+    await swarm.compose("up", "-d")
+    await scale_as_an_earlier_release(swarm, 2)
+    await swarm.compose("up", "--scale=db=2")
+    await swarm.pyswarm(*UPDATE, "--mount-rm=/var/lib/mysql", "app_db")
+    failure = RollBack(UpdateFacts(UpdateCause.TASK_FAILED))
+    await swarm.store.update(lambda tx: tx.update(roll_back(tx, tx.view.services.find("app_db"), failure)))
+    assert not swarm.service("db").spec.task_template.container_spec.mounts
 
 
 async def test_the_stable_version_gets_no_second_replica_beside_canaries(swarm: ComposeSwarm) -> None:
