@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import REBOOT_LABEL
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
 from support.every_option import Json, port
@@ -207,6 +208,14 @@ class VersionWalk:
 
     def _stable_ids(self) -> set[str]:
         return self._camera.take(WEB).ids_like(self._good.pictures[WEB].tasks[0])
+
+    def _staying_tasks(self) -> list[Task]:
+        """Returns the tasks of the stable version, without those in a canary's slot that the update has yet to
+        replace.
+        """
+        service, stable = self._world.store.view.services.find(WEB), self._stable_ids()
+        tasks = self._camera.take(WEB).tasks
+        return [task for task in tasks if task.id in stable and not is_canary(service, task.slot_key)]
 
     def _fail(self, *violations: str) -> None:
         new = [text for text in violations if text not in self.violations]
@@ -511,16 +520,13 @@ class VersionWalk:
         delay_s = self._good.pictures[WEB].versions[0].restart_policy.effective_delay_s
         has_room = self._has_room()
         for _ in range(2):
-            stable = self._stable_ids()
-            # With the same task template in both versions, the crash could hit a canary.
-            if not stable or (self._pending is not None and len(stable) == self._replicas()[1]):
+            stable = self._staying_tasks()
+            if not stable:
                 break
-            slots = {task.id: task.slot_key for task in self._camera.take(WEB).tasks}
-            crashed = min(stable, key=slots.__getitem__)
-            self._crash(crashed)
+            self._crash(min(stable, key=lambda task: task.slot_key).id)
             for wait_s, count in ((delay_s - 0.5, len(stable) - 1), (20, len(stable))):
                 self._world.wait(wait_s)
-                if len(self._stable_ids()) != count and has_room:
+                if len(self._staying_tasks()) != count and has_room:
                     self._fail(f"rule 1: a stable replica is not restarted {delay_s:.0f} s after its crash")
         self._world.wait(_SETTLE_S)
 
