@@ -21,6 +21,7 @@ from pyswarm.manager.control.volumes.listing import VolumeControl
 from pyswarm.manager.volume_data import drain
 from pyswarm.manager.volume_data.operations import failover, move, standby_change, steps
 from pyswarm.manager.volume_data.operations.progress import running_parts, with_progress
+from pyswarm.manager.volume_data.projects import rollback
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -65,6 +66,7 @@ class OperationControl(ControlHandlers):
             op, caller = callers_view(tx.view).operations.find(request.ref), require_caller(tx.view, ORIGIN.get())
             if caller is not None and caller.role != "admin" and op.spec.kind in _FOR_ADMINS:
                 raise PermissionDenied(f"user {caller.name} may not cancel a {op.spec.kind}: ask an admin")
+            op = rollback.to_cancel(tx.view, op)
             tx.update(steps.cancelled(op))
             if op.spec.kind == standby_change.KIND and op.state is OperationState.RUNNING:
                 standby_change.undo(tx, op)

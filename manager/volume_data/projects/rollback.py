@@ -62,6 +62,16 @@ def under_way(view: View, project: str) -> Operation | None:
     return None if restoring is not None and _has_failed(restoring) else op
 
 
+def to_cancel(view: View, op: Operation) -> Operation:
+    """Returns the operation that the cancellation of ``op`` applies to. That is ``op`` itself, or the restore for
+    which a rollback waits.
+    """
+    if op.spec.kind != KIND or op.state is not OperationState.RUNNING:
+        return op
+    restoring = view.operations.get(confirmed_of(op).restore_id)
+    return op if restoring is None or restoring.state.ended else restoring
+
+
 def begun_since(view: View, project: str, since: datetime) -> tuple[str, ...]:
     """Returns the IDs of the project's restore, if any, and then of its rollback, if a rollback has begun at or
     after ``since``. Otherwise the result is empty.

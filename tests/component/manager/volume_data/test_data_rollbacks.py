@@ -120,11 +120,12 @@ def test_a_deployment_waits_for_the_rollback(world: World) -> None:
     assert [bool(entry.spec.services) for entry in history_of(world.store.view, "app")] == [True] * 4
 
 
-def test_a_cancelled_restore_calls_the_rollback_off(world: World) -> None:
+@pytest.mark.parametrize("kind", ["project-restore", "rollback"])
+def test_a_cancellation_during_the_restore_calls_the_rollback_off(world: World, kind: str) -> None:
     with slow_jobs():
         begin_and_die(world)
-        (restore,) = (op for op in unfinished(world.store.view) if op.spec.kind == "project-restore")
-        ok(world, "operation", "cancel", restore.id)
+        (cancelled,) = (op for op in unfinished(world.store.view) if op.spec.kind == kind)
+        ok(world, "operation", "cancel", cancelled.id)
         world.wait(120)
     assert (running(world), volume(world).data, unfinished(world.store.view)) == (SECOND, (2,), [])
     assert STOPPED not in world.pyswarm("status").output
