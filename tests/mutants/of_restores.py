@@ -25,6 +25,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_STACKS}::test_a_limited_user_does_not_take_the_copy_of_another_stack_by_mounting_it",
     ),
     safeguard(
+        "restored-copy-of-removed-stack-taken",
+        "an operator does not mount a restored copy whose name fits a stack of which only backups are left",
+        "_reserved_restores",
+        "labelled += view.backups.values()",
+        "pass",
+        f"{_STACKS}::test_a_limited_user_does_not_take_the_copy_of_another_stack_by_mounting_it",
+    ),
+    safeguard(
         "inner-path-replaced",
         "the restore of a directory leaves the recorded paths inside it in place",
         "Exchange._move_out",

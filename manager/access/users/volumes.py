@@ -15,7 +15,8 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path, is_within, source_of
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import Mount, ServiceSpec, TaskSpec, User, Volume, VolumeInfo
+from pyswarm.common.types import Mount, Service, ServiceSpec, TaskSpec, User, Volume, VolumeInfo
+from pyswarm.common.types.backup import Backup
 from pyswarm.manager.access.users.confined_stacks import confined_stacks, is_named_for_stack
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
 from pyswarm.manager.access.users.visibility import callers_view, sees, stacks_in_words
@@ -236,12 +237,17 @@ def _suspected_owners(view: View, on_nodes: Sequence[VolumeInfo], own_stacks: Se
 
 def _reserved_restores(view: View, own_stacks: Sequence[str]) -> Iterator[_StackVolumes]:
     """Yields each restored volume that belongs to no stack yet, with the stack for which its name is reserved: the
-    longest that begins the name, among ``own_stacks`` and the stacks that have services.
+    longest that begins the name, among ``own_stacks`` and the stacks that the swarm knows of.
 
-    An admin who restores a copy as ``shop_eu_copy`` does not mean to show it to the users of ``shop``.
+    An admin who restores a copy as ``shop_eu_copy`` does not mean to show it to the users of ``shop``. A stack
+    without services counts too, because its data is usually restored before it is deployed again.
     """
-    for volume in filter(awaits_stack, view.volumes.values()):
-        stacks = {*own_stacks, *(service.spec.labels.get(STACK_LABEL, "") for service in view.services.values())}
+    if not (awaiting := list(filter(awaits_stack, view.volumes.values()))):
+        return
+    labelled: list[Service | Volume | Backup] = [*view.services.values(), *view.volumes.values()]
+    labelled += view.backups.values()
+    stacks = {*own_stacks, *confined_stacks(view), *(each.spec.labels.get(STACK_LABEL, "") for each in labelled)}
+    for volume in awaiting:
         if fitting := [stack for stack in stacks if stack and volume.spec.name.startswith(f"{stack}_")]:
             yield _StackVolumes(max(fitting, key=len), Pattern(volume.spec.name))
 

@@ -120,9 +120,37 @@ def test_a_limited_user_sees_the_copy_that_the_user_has_restored(world: World) -
         assert "shop_copy" in run(world, "volume ls -q")
 
 
-def test_a_limited_user_does_not_take_the_copy_of_another_stack_by_mounting_it(world: World) -> None:
-    run(world, f"volume restore {backup_of(world, 'shop_eu')} shop_eu_copy")
-    options = f"--name shop_tool --label {STACK_LABEL}=shop --mount source=shop_eu_copy,target=/data"
+def assert_cannot_mount(world: World, name: str) -> None:
+    options = f"--name shop_tool --label {STACK_LABEL}=shop --mount source={name},target=/data"
     with world.as_user(SHOP):
         output = run(world, f"service create -d --no-resolve-image {options} db", is_ok=False)
-    assert "may not use volume shop_eu_copy" in output
+    assert f"may not use volume {name}" in output
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_limited_user_does_not_take_the_copy_of_another_stack_by_mounting_it(
+    world: World, is_down: bool
+) -> None:
+    backup_id = backup_of(world, "shop_eu")
+    if is_down:
+        run(world, "compose -p shop_eu down -v")
+    run(world, f"volume restore {backup_id} shop_eu_copy")
+    assert_cannot_mount(world, "shop_eu_copy")
+
+
+def test_a_limited_user_does_not_take_the_volume_of_a_stack_that_is_yet_to_be_deployed(world: World) -> None:
+    def confine(tx: Transaction) -> None:
+        cluster = tx.view.cluster
+        assert cluster is not None
+        tx.update(replace(cluster, access=replace(cluster.access, formerly_limited=("shop_eu",))))
+
+    world.run(world.store.update(confine))
+    run(world, f"volume restore {backup_of(world, 'blog')} shop_eu_data")
+    assert_cannot_mount(world, "shop_eu_data")
+
+
+def test_a_limited_user_deploys_a_stack_on_the_volume_that_an_admin_has_restored_for_it(world: World) -> None:
+    run(world, f"volume restore {backup_of(world, 'blog')} shop_data")
+    with world.as_user(SHOP):
+        up(world, "shop")
+    assert stack_of(world, "shop_data") == "shop"
