@@ -248,6 +248,10 @@ class VolumeIndex:
         if state := why_closed(node):
             text += f", which is {state}"
         if self._is_newcomer(task):
+            is_in_use = volume.node_id not in self._named(volume.spec.name).unused
+            if is_in_use and not state and self.is_of_stack_job(task):
+                # Other services have their data there, so a job is no reason to move or remove the volume.
+                return f"{text}: let the job run there{self._how_to_leave(task)}"
             taken = {node_id for each in volumes for node_id in self._volumes.get(each.spec.name, ())}
             target = next((node_id for node_id in fitting if node_id not in taken), "")
             return text + self._advice(volume, target) + self._how_to_leave(task)

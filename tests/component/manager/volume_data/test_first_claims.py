@@ -278,7 +278,8 @@ def test_each_run_of_a_job_waits_for_the_volume_of_its_stack(user: User) -> None
 def test_a_job_whose_constraints_rule_out_its_stacks_volume_waits_until_it_is_freed(user: User) -> None:
     user.deploy(db=on("h3"))
     assert "shop_dump.0 needs the volume shop_data on h3" in user.deploy(db=on("h3"), dump=JOB | on("h1"))
-    (command,) = re.findall(r"start empty on another node with 'pyswarm ([^']*)'", user.wait_of("shop_dump"))
+    # The database keeps its volume from being moved or removed, so the message has no other command.
+    (command,) = re.findall(r"'pyswarm ([^']*)'", user.wait_of("shop_dump"))
     user.run(f"{command} -d")
     assert user.host_of("shop_dump") == "h1"
 
