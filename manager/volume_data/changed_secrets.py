@@ -13,7 +13,7 @@ A database keeps its password in its data, so data from before a rotation may no
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from datetime import datetime
 
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -22,27 +22,43 @@ from pyswarm.common.docker.secrets_configs import FileUse, file_uses
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service, TaskSpec, Volume
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.deployment import Deployment
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.volume_records.naming import display_name
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.tasks.deployments.earlier import deployment_at, file_version, tasks_at
-from pyswarm.manager.tasks.deployments.snapshot import is_credential, name_of
+from pyswarm.manager.tasks.deployments.snapshot import credentials_of, is_credential, name_of
 
 
-def secret_warnings(view: View, copies: Iterable[tuple[Volume, datetime]]) -> tuple[str, ...]:
+def secret_warnings(
+    view: View, copies: Iterable[tuple[Volume, datetime]], only: Container[str] | None = None
+) -> tuple[str, ...]:
     """Returns a warning for each secret that has changed since one of the copies was made. ``copies`` has each
-    volume with the time of the data that it is going to get. Pass the caller's ``view``.
+    volume with the time of the data that it is going to get. With ``only``, just the secrets of these names
+    count. Pass the caller's ``view``.
     """
     volumes_by_secret: dict[str, set[str]] = defaultdict(set)
     for volume, moment in copies:
         for service in _services_around(view, volume):
             for use in _changed_secrets(view, service, moment):
-                volumes_by_secret[split_name(use.name)[0]].add(display_name(view, volume))
+                if only is None or use.name in only:
+                    volumes_by_secret[split_name(use.name)[0]].add(display_name(view, volume))
     return tuple(
         f"check that the secret {name} still fits, as it is newer than the data for {abridged(sorted(volumes))}"
         for name, volumes in sorted(volumes_by_secret.items())
     )
+
+
+def rollback_warnings(view: View, target: Deployment, volumes: Iterable[Volume]) -> tuple[str, ...]:
+    """Returns the warnings for a rollback to the deployment ``target`` that restores the project's ``volumes``.
+    They name only external secrets, because the rollback puts back those of which the history has copies.
+    """
+    copied = {name_of(file) for file in filter(None, map(view.deployment_files.get, target.spec.files))}
+    external = {name for _, name in credentials_of(target.spec.services) - copied}
+    restored = (backup for backup in view.backups.values() if backup.original_id in target.backups)
+    times = {backup.repository.volume_id: backup.fresh_at for backup in restored}
+    return secret_warnings(view, ((v, times[v.uid]) for v in volumes if v.uid in times), external)
 
 
 def time_of_data(source: Backup | Volume) -> datetime | None:

@@ -37,7 +37,7 @@ class RestorePlan(NamedTuple):
     running_id: str
     mount_points: Sequence[str] = ()
     store_warnings: Sequence[str] = ()
-    #: The lines about changed secrets. ``show`` leaves them out, as a rollback puts the secrets back too.
+    #: The lines about changed secrets. ``show`` leaves them out, as a rollback puts most secrets back.
     mismatch_lines: Sequence[str] = ()
 
     @property

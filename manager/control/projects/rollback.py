@@ -6,6 +6,7 @@ it is an operation (``volume_data/projects/rollback.py``), which ends even if it
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -15,15 +16,15 @@ from pyswarm.common.causes import ErrorCause
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKind
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.origin import ORIGIN, Origin
-from pyswarm.common.types import NetworkSpec
+from pyswarm.common.types import NetworkSpec, ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentState, FileStep, RollbackPlan
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.project_data import ProjectData, ProjectRestoreRequest
 from pyswarm.manager.access.audit import Auditor
-from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.advice import advice_for_user
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
@@ -35,7 +36,7 @@ from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.secrets_configs import FileControl
 from pyswarm.manager.control.service_lifecycle import ServiceLifecycle
-from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.control.services import ServiceChanges, StoredService
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.resources.fileversions.deployed import makes_version
@@ -52,11 +53,14 @@ from pyswarm.manager.tasks.deployments.rollback import (
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger
-from pyswarm.manager.volume_data.projects import restore, rollback
+from pyswarm.manager.volume_data.changed_secrets import rollback_warnings
+from pyswarm.manager.volume_data.projects import data, restore, rollback
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 T = TypeVar("T")
+
+_UPDATE_RETRIES = 5
 
 
 class _AuditedSteps(NamedTuple):
@@ -111,6 +115,10 @@ class ProjectRollback(ControlHandlers):
                     f"no host that is up has the image {build.image} of deployment {plan.number}: "
                     "build it again from its sources, and deploy it"
                 )
+        if request.with_data:
+            seen = callers_view(view)
+            changed = rollback_warnings(seen, target, data.volumes_of(seen, request.name))
+            plan = replace(plan, notes=(*plan.notes, *changed))
         return object_reply(replace(plan, replaced=_restored_already(self._store.view, request.name, plan)))
 
     @handles(calls.ROLLBACK_PROJECT)
@@ -197,19 +205,14 @@ class ProjectRollback(ControlHandlers):
         for name in (c.wanted.name for c in plan.services if c.wanted.name in plan.ended and not c.is_created):
             await step(calls.STOP_SERVICE.name, name, partial(self._stop, name))
         for spec in releasing_specs(self._store.view, plan):
-            version = self._store.view.services.find(spec.name).version.index
-            release = partial(self._services.update, spec.name, version, spec, starts=False, skips_canaries=True)
-            await step(calls.UPDATE_SERVICE.name, spec.name, release)
+            await step(calls.UPDATE_SERVICE.name, spec.name, partial(self._update, spec))
         for change in plan.services:
-            view, name = self._store.view, change.wanted.name
-            spec = to_store(view, change)
+            name, spec = change.wanted.name, to_store(self._store.view, change)
             if change.is_created:
                 call = calls.CREATE_SERVICE.name
                 put = partial(self._services.create, spec, is_rollback=True, is_stopped=name in plan.ended)
             else:
-                version = view.services.find(name).version.index
-                call = calls.UPDATE_SERVICE.name
-                put = partial(self._services.update, name, version, spec, starts=False, skips_canaries=True)
+                call, put = calls.UPDATE_SERVICE.name, partial(self._update, spec)
             warnings += (await step(call, name, put)).warnings
         for name in (name for name in plan.ended if self._store.view.services.find(name).stopped is not None):
             await step(calls.START_SERVICE.name, name, partial(self._start_as_completed, name))
@@ -233,6 +236,20 @@ class ProjectRollback(ControlHandlers):
     async def _create_network(self, spec: NetworkSpec) -> None:
         network_id = new_id()
         await self._store.update(lambda tx: add_network(tx, spec, network_id), reason="network create")
+
+    async def _update(self, spec: ServiceSpec) -> StoredService:
+        """Gives a service its spec, whatever the leader stores about the service meanwhile. For example, the
+        leader passes on a secret that the rollback has just put back.
+        """
+
+        async def update() -> StoredService:
+            version = self._store.view.services.find(spec.name).version.index
+            return await self._services.update(spec.name, version, spec, starts=False, skips_canaries=True)
+
+        for _ in range(_UPDATE_RETRIES):
+            with suppress(UpdateOutOfSequence):
+                return await update()
+        return await update()
 
     async def _stop(self, name: str) -> None:
         await self._store.update(partial(ended.stop, name=name), reason="service stop")

@@ -132,6 +132,30 @@ def test_the_return_of_replaced_data_names_the_secret(shop: Shop) -> None:
     assert NAMED in shop.run(command, is_ok=False)
 
 
+@pytest.mark.parametrize("is_external", [False, True])
+def test_a_rollback_with_data_names_the_secret_that_it_does_not_put_back(
+    shop: Shop, tmp_path: Path, is_external: bool
+) -> None:
+    (login := tmp_path / "login").write_text("first")
+    if is_external:
+        shop.run(f"secret create app_login {login}")
+    secret = {"external": True, "name": "app_login"} if is_external else {"file": str(login)}
+    for image in ("db:1", "db:2"):
+        service = {"image": image, "pull_policy": "never", "volumes": ["data:/data"], "secrets": ["login"]}
+        volumes = {"data": {"labels": {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "5s"}}}
+        shop.world.write_project({"db": service}, volumes, secrets={"login": secret})
+        shop.run("compose up -d")
+        shop.world.wait(60)
+        shop.home().volumes["app_data"].data = (1,)
+    assert NAMED not in shop.run("compose rollback --data", is_ok=False)
+    shop.rotate("second")
+    assert (NAMED in shop.run("compose rollback --data --force")) == is_external
+    (reference,) = shop.world.store.view.services.find("app_db").spec.task_template.container_spec.secrets
+    assert shop.world.store.view.secrets.find(reference.secret_id).spec.data == (
+        b"second" if is_external else b"first"
+    )
+
+
 @pytest.mark.parametrize("command", ["node failover", "backup recover"])
 def test_the_plans_for_a_lost_host_name_the_secret(shop: Shop, command: str) -> None:
     backed_up(shop)
