@@ -229,7 +229,13 @@ class VersionWalk:
         for name, picture in pictures.items():
             wanted = version_of(self.stored_spec(name).task_template)
             count = len(picture.ids_of(wanted))
-            if count != len(picture.tasks) or count not in self._counts(name):
+            counts = self._counts(name)
+            if count == counts[0] < len(picture.tasks) <= counts[-1]:
+                # A replica keeps its task while no host is free for the new version's task.
+                self._is_over = True
+                if self._history()[-1]["State"] == "healthy":
+                    self._fail(f"rule 3: {name} runs replicas of another spec, but the history says 'healthy'")
+            elif count != len(picture.tasks) or count not in counts:
                 self._fail(f"rule 3: {name} runs {len(picture.tasks)} replicas, of which {count} have its spec")
                 self._is_over = True
         self._good = Good(release, self._service()["Spec"], pictures, _needs_own_host(self.stored_spec()))
@@ -353,6 +359,8 @@ class VersionWalk:
             if state != "healthy":
                 self._fail(f"rule 3: the stack is up, but the history says '{state}'")
         self._accept(release)
+        if self._is_over and result.is_ok:
+            self._fail("rule 3: the command has succeeded, but not all replicas run their spec")
 
     # --- rollbacks ---
 
