@@ -3,8 +3,10 @@
 from pathlib import Path
 
 import pytest
+from support import debian_image, postgres
 from support.cluster import Cluster
 from support.mounted_project import files
+from support.volume_commands import pyswarm
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.usefixtures("without_default_backups")]
 
@@ -102,3 +104,55 @@ def test_an_empty_file_gets_edits_until_a_container_writes_to_it(
         ]
         cluster.lab.sh(cluster.ask, "pyswarm", "volume", "rm", *kept)
     assert not list(cluster.lab.datadir.glob(f"{host}/pyswarm-volumes/mounted-files/*"))
+
+
+DATABASE_COMPOSE = f"""
+services:
+  app:
+    image: {debian_image.NAME}
+    restart: always
+    stop_signal: KILL
+    command: sleep 9999
+    volumes: ["./app.db:/app.db"]
+    deploy: {{placement: {{constraints: [node.hostname!=h3, node.hostname!=h4]}}}}
+"""
+#: Adds a row, and ends without closing the database, so that only the log has the commit.
+ADD_ROW = """
+import os, sqlite3
+db = sqlite3.connect("/app.db", isolation_level=None)
+db.executescript("pragma journal_mode=wal; create table if not exists orders (id); insert into orders values (1)")
+print(*db.execute("select count(*) from orders").fetchone(), flush=True)
+os._exit(0)
+"""
+
+
+def test_the_commits_in_a_databases_log_outlive_its_task_and_move_with_it(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def compose(*argv: str) -> str:
+        return pyswarm(cluster, "compose", "-p", "log", "-f", str(tmp_path / "compose.yaml"), *argv)
+
+    def add_row() -> int:
+        return int(compose("exec", "-T", "app", "python3", "-c", ADD_ROW))
+
+    def volumes() -> list[str]:
+        names = (volume["Name"] for volume in cluster.get("/pyswarm/volumes")["Volumes"])
+        return [name for name in names if name.startswith("log_")]
+
+    postgres.import_image(cluster, ("h1", "h2"))
+    files(tmp_path, {"compose.yaml": DATABASE_COMPOSE, "app.db": ""})
+    try:
+        first_host = "h1" if " on h1 from ./app.db" in compose("up") else "h2"
+        assert add_row() == 1
+        compose("up", "--force-recreate")
+        assert add_row() == 2
+        pyswarm(cluster, "volume", "move", *volumes(), "h2" if first_host == "h1" else "h1")
+        cluster.wait_running("log_app", 1)
+        assert add_row() == 3
+        compose("backup")
+        assert add_row() == 4
+        compose("restore", "--force")
+        assert add_row() == 4
+    finally:
+        compose("down", "-v")
+        pyswarm(cluster, "volume", "rm", "--all-nodes", *volumes()[:1])

@@ -129,6 +129,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "unit/cli/deploy/test_data_files.py::test_a_file_keeps_its_volume_whatever_the_client_has",
     ),
     safeguard(
+        "database-without-its-log",
+        "a mounted SQLite database keeps the commits in its write-ahead log",
+        "_log_file",
+        "suffix == LOG_SUFFIX and",
+        "False and",
+        "unit/cli/deploy/test_data_files.py::test_a_database_is_sent_with_the_commits_in_its_log",
+    ),
+    safeguard(
         "single-file-follows-a-link",
         "a link in the place of a volume's file does not lead a container to the host's files",
         "_mount_regular_file",

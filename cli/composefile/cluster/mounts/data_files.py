@@ -9,6 +9,10 @@ applies decides:
 3. A file is not data if a service with several replicas may write to it, or if a service on several hosts mounts
    it.
 4. A file is data if it is empty, as ``acme.json`` is at first, or if it is a SQLite database.
+
+SQLite in WAL mode keeps its latest commits in a log beside the database, which would be lost with each container.
+So the volume also has that log and its index, and both are mounted beside the file. SQLite ignores them while they
+are empty, and does not mind that it cannot delete them. It could not commit with a mounted rollback journal.
 """
 
 import os
@@ -23,6 +27,10 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.volumes.derived_names import MAX_VOLUME_NAME_CHARS, derived_name
 
 _SQLITE_HEADER = b"SQLite format 3\0"
+#: The suffixes of SQLite's write-ahead log, and of the log's index.
+LOG_SUFFIX, INDEX_SUFFIX = "-wal", "-shm"
+#: The endings of names that no database has.
+_OTHER_ENDINGS = (".conf", ".env", ".ini", ".json", ".log", ".toml", ".txt", ".xml", ".yaml", ".yml")
 
 
 class DeployedFiles(NamedTuple):
@@ -64,9 +72,12 @@ def is_data_file(
     return _first_bytes(path) in (b"", _SQLITE_HEADER)
 
 
-def is_sqlite(path: str) -> bool:
-    """Returns whether a path is a SQLite database."""
-    return _first_bytes(path) == _SQLITE_HEADER
+def log_suffixes(file_name: str) -> tuple[str, ...]:
+    """Returns the suffixes of the files that a volume keeps beside a file that is data. Only the name decides,
+    because an empty file may become a database, and the mounts must not depend on the client's copy.
+    """
+    suffixes = (LOG_SUFFIX, INDEX_SUFFIX)
+    return suffixes if file_name and not file_name.endswith((*_OTHER_ENDINGS, *suffixes)) else ()
 
 
 def _first_bytes(path: str) -> bytes | None:

@@ -28,8 +28,8 @@ class Directory(NamedTuple):
     relative names of the directories below it that are volumes themselves. ``missing`` is the error to report if
     the directory must exist, and does not.
 
-    With ``file_name``, ``path`` is a single file, and the volume is a directory with only a file of that name.
-    ``inner_files`` are those of the ``inner`` names that are such files.
+    With ``file_name``, ``path`` is a single file, and the volume is a directory with a file of that name, and
+    with SQLite's log (``data_files.py``). ``inner_files`` are those of the ``inner`` names that are such files.
     """
 
     path: str

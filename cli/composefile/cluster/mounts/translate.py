@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from pyswarm.cli.composefile.cluster.differences import NoticeKind
 from pyswarm.cli.composefile.cluster.mounts import sharing
-from pyswarm.cli.composefile.cluster.mounts.data_files import DeployedFiles, is_sqlite
+from pyswarm.cli.composefile.cluster.mounts.data_files import DeployedFiles, log_suffixes
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
 from pyswarm.cli.composefile.cluster.mounts.directories import (
     client_path,
@@ -190,15 +190,27 @@ class _Mounts:
                 if is_within(directory.path, path):
                     target = posixpath.normpath(f"{declared.target}/{os.path.relpath(directory.path, path)}")
                     if not any(is_within(target, other) for other in covered):
-                        yield self._directory_mount(directory, target, declared), declared
+                        for suffix in ("", *self._mounted_log_suffixes(name, directory, target)):
+                            yield self._directory_mount(directory, target, suffix, declared), declared
 
-    def _directory_mount(self, directory: Directory, target: str, declared: Declared) -> Config:
+    def _mounted_log_suffixes(self, name: str, directory: Directory, target: str) -> list[str]:
+        """Returns the suffixes of SQLite's files that the service gets beside its mount of a file at ``target``.
+        It gets none that it mounts itself, and none in a read-only mount, which would lack their mount points.
+        """
+        mounts = {declared.target: declared for declared in self._declared[name]}
+        outer = mounts.get(max((other for other in mounts if is_below(target, other)), key=len, default=""))
+        if outer is not None and outer.mount.get("read_only") and not self._is_sent(outer):
+            return []
+        return [suffix for suffix in log_suffixes(directory.file_name) if target + suffix not in mounts]
+
+    def _directory_mount(self, directory: Directory, target: str, suffix: str, declared: Declared) -> Config:
         """Returns the mount of the volume that replaces a bind-mounted directory or file of this machine, and
-        adds that volume to ``self.volumes``.
+        adds that volume to ``self.volumes``. With a ``suffix``, it is the mount of a file beside that file.
         """
         self.volumes[directory.volume] = {"name": directory.volume, "labels": {SOURCE_LABEL: directory.portable}}
-        options = {"nocopy": True, "subpath": directory.file_name} if directory.file_name else {"nocopy": True}
-        mount = {"type": "volume", "source": directory.volume, "target": target, "volume": options}
+        subpath = directory.file_name + suffix
+        options = {"nocopy": True, "subpath": subpath} if subpath else {"nocopy": True}
+        mount = {"type": "volume", "source": directory.volume, "target": target + suffix, "volume": options}
         return mount if declared.is_writable else {**mount, "read_only": True}
 
     def _translated(self, declared: Declared) -> Config:
@@ -296,8 +308,6 @@ class _Mounts:
         if path in self._directories:
             volume = self._directories[path].volume
             add("{path} is writable, so it becomes the volume {volume}; nothing is copied back", volume=volume)
-            if is_sqlite(path):
-                add("SQLite's journal beside {path} is lost with each task; to keep it, mount the directory")
         elif not os.path.exists(path):
             add("{path} does not exist, and is mounted as an empty directory")
         elif declared.is_writable:

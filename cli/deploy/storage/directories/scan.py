@@ -9,9 +9,11 @@ import stat
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from pyswarm.cli.composefile.cluster.mounts.data_files import LOG_SUFFIX, log_suffixes
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE, Found, walk
 from pyswarm.cli.deploy.storage.directories.baseline import DirectoryEntry
+from pyswarm.common.system import strict_path
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, digest_of
 
 #: The directory that is not compared. It differs between clones, and changes with commands that edit nothing.
@@ -45,9 +47,23 @@ def contents(directory: Directory, *left_out: str) -> Iterator[Found]:
         status = os.stat(path)
         yield Found("", os.path.dirname(path), DIRECTORY_MODE)
         yield Found(directory.file_name, path, status.st_mode, status)
+        for suffix in log_suffixes(directory.file_name):
+            yield _log_file(directory.file_name, path, status, suffix)
         return
     mount_points = dict.fromkeys((*directory.inner, *left_out), DIRECTORY_MODE)
     yield from walk(directory.path, mount_points | dict.fromkeys(directory.inner_files, FILE_MODE), _NEW_MODE)
+
+
+def _log_file(name: str, path: str, database: os.stat_result, suffix: str) -> Found:
+    """Returns the log beside the database at ``path``. For a log that does not exist, and for the index, which
+    SQLite rebuilds, it returns an empty file with the database's mode and owner. Raises OSError.
+    """
+    if suffix == LOG_SUFFIX and database.st_size and strict_path.is_file(path + suffix):
+        status = os.stat(path + suffix)
+        return Found(name + suffix, os.path.realpath(path + suffix), status.st_mode, status)
+    mode, time_s = database.st_mode, int(database.st_mtime)
+    empty = os.stat_result((mode, 0, 0, 1, database.st_uid, database.st_gid, 0, time_s, time_s, time_s))
+    return Found(name + suffix, os.devnull, mode, empty)
 
 
 def scan(directory: Directory) -> Scan:

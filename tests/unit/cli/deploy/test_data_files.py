@@ -82,9 +82,44 @@ def test_an_empty_file_is_a_volume_that_any_engine_can_mount(swarm: Swarm) -> No
 def test_a_sqlite_database_is_a_volume(swarm: Swarm) -> None:
     with closing(sqlite3.connect(swarm.directory / "app.db")) as database:
         database.execute("create table orders (id)")
+    found = swarm.up(a=["./app.db:/srv/db"])
+    assert {mount["Target"]: mount["VolumeOptions"]["Subpath"] for mount in mounts(found)} == {
+        "/srv/db": "app.db",
+        "/srv/db-wal": "app.db-wal",
+        "/srv/db-shm": "app.db-shm",
+    }
+
+
+def test_an_empty_file_that_may_become_a_database_has_an_empty_log_with_its_mode(swarm: Swarm) -> None:
+    (swarm.directory / "app.db").touch(0o600)
     found = swarm.up(a=["./app.db:/app.db"])
-    assert mounts(found)[0]["VolumeOptions"]["Subpath"] == "app.db"
-    assert "journal beside ./app.db" in " ".join(found.notices)
+    names = ["app.db", "app.db-wal", "app.db-shm"]
+    assert members(found, "./app.db") == {".": (False, 0o755), **dict.fromkeys(names, (True, 0o600))}
+    (directory,) = found.storage.directories.values()
+    assert list(scan(directory).entries) == [name.encode() for name in names]
+
+
+def test_a_database_is_sent_with_the_commits_in_its_log(swarm: Swarm, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(swarm.directory / "app.db")) as database:
+        database.executescript("pragma journal_mode=wal; create table orders (id); insert into orders values (7)")
+        (directory,) = swarm.up(a=["./app.db:/app.db"]).storage.directories.values()
+        with tarfile.open(fileobj=io.BytesIO(b"".join(archive(directory)))) as tar:
+            tar.extractall(tmp_path / "volume", filter="data")
+    with closing(sqlite3.connect(tmp_path / "volume/app.db")) as copy:
+        assert copy.execute("select id from orders").fetchall() == [(7,)]
+
+
+@pytest.mark.parametrize(
+    ("other", "targets"),
+    [
+        ("/srv/data:/data:ro", ["/data", "/data/db"]),
+        ("/srv/log:/data/db-wal", ["/data/db", "/data/db-shm", "/data/db-wal"]),
+        ("./conf:/data:ro", ["/data/db", "/data/db-shm", "/data/db-wal"]),
+    ],
+)
+def test_a_log_is_mounted_only_where_a_mount_is_possible(swarm: Swarm, other: str, targets: list[str]) -> None:
+    files(swarm.directory, {"app.db": "", "conf/settings": "x"})
+    assert sorted(mount["Target"] for mount in mounts(swarm.up(a=["./app.db:/data/db", other]))) == targets
 
 
 @pytest.mark.parametrize(
@@ -128,16 +163,16 @@ def test_a_directory_in_the_files_place_does_not_leave_the_data_behind(swarm: Sw
 
 
 def test_a_mounted_directory_around_the_file_shows_its_volume(swarm: Swarm) -> None:
-    files(swarm.directory, {"conf/state": ""})
-    found = swarm.plan(a=["./conf:/conf:ro", "./conf/state:/state"])
-    assert [mount["Target"] for mount in mounts(found)] == ["/conf/state", "/state"]
+    files(swarm.directory, {"conf/state.json": ""})
+    found = swarm.plan(a=["./conf:/conf:ro", "./conf/state.json:/state.json"])
+    assert [mount["Target"] for mount in mounts(found)] == ["/conf/state.json", "/state.json"]
     assert [entry.mode for entry in unpack(secret.data for secret in found.stack.secrets)][1:] == [0o100644]
-    found = swarm.plan(a=["./conf:/conf", "./conf/state:/state"])
-    assert members(found, "./conf")["state"] == (True, 0o644)
+    found = swarm.plan(a=["./conf:/conf", "./conf/state.json:/state.json"])
+    assert members(found, "./conf")["state.json"] == (True, 0o644)
 
 
 def test_a_file_in_the_existing_volume_of_a_directory_gets_no_second_volume(swarm: Swarm) -> None:
-    files(swarm.directory, {"conf/state": ""})
+    files(swarm.directory, {"conf/state.json": ""})
     swarm.up(a=["./conf:/conf"])
-    found = swarm.plan(a=["./conf:/conf", "./conf/state:/state"])
+    found = swarm.plan(a=["./conf:/conf", "./conf/state.json:/state.json"])
     assert [mount["Target"] for mount in mounts(found)] == ["/conf"]
