@@ -8,7 +8,8 @@ applies decides:
    of a directory around it.
 3. A file is not data if a service with several replicas may write to it, or if a service on several hosts mounts
    it.
-4. A file is data if it is empty, as ``acme.json`` is at first, or if it is a SQLite database.
+4. No file is data while a host runs the previous release, which cannot mount it with an engine before version 26.
+5. A file is data if it is empty, as ``acme.json`` is at first, or if it is a SQLite database.
 
 SQLite in WAL mode keeps its latest commits in a log beside the database, which would be lost with each container.
 So the volume also has that log and its index, and both are mounted beside the file. SQLite ignores them while they
@@ -40,6 +41,8 @@ class DeployedFiles(NamedTuple):
     volumes: frozenset[str] = frozenset()
     #: The paths at which services get secrets, by the names of the services in the swarm.
     secret_targets: Mapping[str, frozenset[str]] = {}
+    #: Whether a host runs the previous release.
+    has_older_host: bool = False
 
 
 def file_volume(project: str, portable: str) -> str:
@@ -69,7 +72,7 @@ def is_data_file(
             return False
         if is_spread(services[name]) or (declared.is_writable and replicas(services[name]) > 1):
             return False
-    return _first_bytes(path) in (b"", _SQLITE_HEADER)
+    return not deployed.has_older_host and _first_bytes(path) in (b"", _SQLITE_HEADER)
 
 
 def log_suffixes(file_name: str) -> tuple[str, ...]:

@@ -17,9 +17,11 @@ from pyswarm.cli.deploy.storage.directories.scan import scan
 from pyswarm.cli.deploy.storage.directories.seeding import archive
 from pyswarm.cli.deploy.storage.placement.shadowing import require_same_volumes
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.compatibility.previous_release import FORMAT, NEW_FORMAT
 from pyswarm.common.docker.secret_archives import unpack
 from pyswarm.common.nodes.engine_support import needs_of
-from pyswarm.common.types import TaskSpec
+from pyswarm.common.types import NodeDescription, TaskSpec
 from pyswarm.common.types.container import ContainerSpec, Mount
 
 MOUNT = "./acme.json:/acme.json"
@@ -32,11 +34,14 @@ class Swarm:
         self.directory = directory
         self.services: dict[str, Any] = {}
         self.volumes: set[str] = set()
+        self.host_format = NEW_FORMAT
 
     def get(self, _path: str) -> Any:
         return {"Volumes": [{"Name": name} for name in self.volumes]}
 
-    def listed(self, *_args: object, **_query: object) -> Any:
+    def listed(self, kind: str, *_args: object, **_query: object) -> Any:
+        if kind == "nodes":
+            return [{"Description": msgspec.to_builtins(with_format(NodeDescription(), self.host_format))}]
         return list(self.services.values())
 
     def plan(self, **services: Any) -> Translation:
@@ -139,6 +144,14 @@ def test_other_files_are_read_only(swarm: Swarm, services: Any) -> None:
 def test_a_file_that_is_deployed_already_stays_read_only(swarm: Swarm) -> None:
     swarm.up(a={"volumes": [MOUNT], "scale": 2})
     assert mounts(swarm.up(a=[MOUNT])) == []
+
+
+def test_no_file_gets_a_new_volume_while_a_host_runs_the_previous_release(swarm: Swarm) -> None:
+    files(swarm.directory, {"new.json": ""})
+    first = mounts(swarm.up(a=[MOUNT]))
+    swarm.host_format = FORMAT
+    found = swarm.plan(a=[MOUNT, "./new.json:/new.json"])
+    assert (mounts(found), len(found.stack.secrets)) == (first, 1)
 
 
 @pytest.mark.parametrize("is_down", [False, True])
