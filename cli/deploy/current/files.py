@@ -2,16 +2,12 @@
 
 import os
 
-import msgspec
-
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.mixed_releases import has_older_host
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.mounts.data_files import DeployedFiles
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.common.compatibility import previous_release
-from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.secret_archives import archive_of
-from pyswarm.common.types import NodeDescription
 
 
 def deployed_files(client: Client, project: Project) -> DeployedFiles:
@@ -29,6 +25,4 @@ def deployed_files(client: Client, project: Project) -> DeployedFiles:
         volumes.update(mount.get("Source", "") for mount in container.get("Mounts") or ())
         names = (secret["File"]["Name"] for secret in container.get("Secrets") or ())
         secret_targets[service["Spec"]["Name"]] = frozenset(archive_of(name) or name for name in names)
-    hosts = (msgspec.convert(node["Description"], NodeDescription) for node in client.listed("nodes"))
-    has_older_host = previous_release.FORMAT in map(reported_format, hosts)
-    return DeployedFiles(frozenset(volumes), secret_targets, has_older_host)
+    return DeployedFiles(frozenset(volumes), secret_targets, has_older_host(client))

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.cli.api.backup_key import swarms_backup_key
+from pyswarm.cli.api.mixed_releases import has_older_host
 from pyswarm.cli.api.types.objects import NetworkSpec
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision.health import wait_while
@@ -112,7 +113,10 @@ class GoingBack:
         manager = self._journal.manager
         key = swarms_backup_key(manager.swarm, will_show=True)
         name = f"before-undo-{datetime.now(UTC):%Y%m%d-%H%M%S}.backup"
-        (path,) = on_each([manager], lambda machine: machine.back_up_swarm(name))
+        # The previous release encrypts only its daily backups with the recovery key by itself.
+        is_needed = key is not None and key.kind == "recovery key" and has_older_host(manager.swarm)
+        passphrase = key.text if key is not None and is_needed else ""
+        (path,) = on_each([manager], lambda machine: machine.back_up_swarm(name, passphrase))
         note(f"saved a backup of the swarm as {path} on {manager.name}")
         if key is not None:
             emit(f"Keep the swarm's {key.kind}, which opens that backup. No command shows it after the undo:")

@@ -272,10 +272,11 @@ class Machine(ABC):
         tests = (f"find {shlex.quote(path)} -maxdepth 0 -empty 2>/dev/null || true" for path in directories)
         return set(self.run("\n".join(tests)))
 
-    def back_up_swarm(self, name: str) -> str:
+    def back_up_swarm(self, name: str, passphrase: str = "") -> str:
         """Saves a backup of the new swarm on this manager's host, and returns its path."""
-        path = f"{self.backups}/{name}"
-        self._change(f"mkdir -p -m 700 {self.backups}\n{command_line('pyswarm swarm backup', path)}")
+        path, files = f"{self.backups}/{name}", {"passphrase": passphrase.encode()} if passphrase else None
+        command = "pyswarm swarm backup --passphrase-file passphrase" if files else "pyswarm swarm backup"
+        self._change(f"mkdir -p -m 700 {self.backups}\n{command_line(command, path)}", files)
         return path
 
     def _locked(self) -> str:

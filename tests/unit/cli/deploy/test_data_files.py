@@ -36,12 +36,12 @@ class Swarm:
         self.volumes: set[str] = set()
         self.host_format = NEW_FORMAT
 
-    def get(self, _path: str) -> Any:
+    def get(self, path: str) -> Any:
+        if path == "/nodes":
+            return [{"Description": msgspec.to_builtins(with_format(NodeDescription(), self.host_format))}]
         return {"Volumes": [{"Name": name} for name in self.volumes]}
 
-    def listed(self, kind: str, *_args: object, **_query: object) -> Any:
-        if kind == "nodes":
-            return [{"Description": msgspec.to_builtins(with_format(NodeDescription(), self.host_format))}]
+    def listed(self, *_args: object, **_query: object) -> Any:
         return list(self.services.values())
 
     def plan(self, **services: Any) -> Translation:

@@ -23,6 +23,7 @@ from pyswarm.cli.provision.takeover.journal import Journal, read_record
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.record import WAY_IN, Record, Step
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.compatibility.previous_release import FORMAT
 
 pytestmark = pytest.mark.slow
 Command = Callable[[Sequence[Machine]], object]
@@ -417,3 +418,21 @@ def test_an_undo_shows_the_key_of_its_backup(
     undo(site.machines)
     shown = capsys.readouterr().out.partition(f"Keep the swarm's {kind}")[2]
     assert shown.splitlines()[2].strip() == (unlock_key or "PYSWARM-RECOVERY-1-KEY")
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_host_of_the_previous_release_gets_the_key_for_the_backup_of_an_undo(
+    is_older: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site, passphrases = Site(), []
+    take_over(site.machines)
+    plugin = {"Type": "Pyswarm", "Name": f"format-{FORMAT if is_older else FORMAT + 1}"}
+    site.pyswarm.nodes[HOSTS[0]]["Description"]["Engine"] = {"Plugins": [plugin]}
+
+    def change(_machine: Machine, script: str, files: Mapping[str, bytes] | None = None) -> None:
+        if "swarm backup" in script:
+            passphrases.extend(text for name, text in (files or {}).items() if f"-file {name} " in script)
+
+    monkeypatch.setattr(type(site.machines[0]), "_change", change)
+    undo(site.machines)
+    assert passphrases == [b"PYSWARM-RECOVERY-1-KEY"] * is_older
