@@ -18,6 +18,7 @@ from pyswarm.agent.network.dataplane import DataPlane
 from pyswarm.agent.network.networks import JoinedNetworks
 from pyswarm.agent.network.proxy_assignments import AssignedProxy
 from pyswarm.agent.secrets.files import TaskFiles
+from pyswarm.agent.tasks.anonymous_volumes import ended_holder
 from pyswarm.agent.tasks.assignments import Assignment, RemovedObject, UnreadableObject, object_of
 from pyswarm.agent.tasks.attachments import AttachmentManager
 from pyswarm.agent.tasks.binds import BindSources
@@ -40,7 +41,6 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
-from pyswarm.common.docker.unnamed_data import holder_among
 from pyswarm.common.errors import InvalidArgument, PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
@@ -540,9 +540,7 @@ class Worker:
     # --- from the task managers ---
 
     def _ended_holder(self, task: Task) -> Task | None:
-        others = (manager.task for manager in self._managers.values() if manager.task.id != task.id)
-        holder = holder_among(t for t in others if (t.service_id, t.slot) == (task.service_id, task.slot))
-        return holder if holder is not None and self._managers[holder.id].state.ended else None
+        return ended_holder(task, [(manager.task, manager.state) for manager in self._managers.values()])
 
     def _status_changed(self, task_id: str) -> None:
         manager = self._managers[task_id]

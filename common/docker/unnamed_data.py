@@ -68,15 +68,19 @@ def holder_among(in_slot: Iterable[Task]) -> Task | None:
     return max(filter(held_volumes, in_slot), key=lambda task: task.created_at, default=None)
 
 
+def has_failed_too_often(task: Task, holder: Task) -> bool:
+    """Returns whether the task gets new volumes because of the failed starts on those that ``holder`` holds."""
+    failed_starts = holder.unnamed_volumes.failed_starts if holder.unnamed_volumes is not None else 0
+    return failed_starts >= MAX_FAILED_STARTS and holder.spec_version == task.spec_version
+
+
 def reusable_volumes(
     task: Task, holder: Task, empty_paths: Collection[str], *, is_new_image: bool
 ) -> dict[str, str]:
     """Returns the volumes that the task takes over from ``holder``, which has ended on the same host. The result
     has their names by path. ``empty_paths`` are the paths at which the task's new anonymous volumes have no files.
     """
-    if holder.unnamed_volumes is None or not task_keeps_unnamed_data(task):
-        return {}
-    if holder.unnamed_volumes.failed_starts >= MAX_FAILED_STARTS and holder.spec_version == task.spec_version:
+    if not task_keeps_unnamed_data(task) or has_failed_too_often(task, holder):
         return {}
     mounted = mounted_paths(task.spec.container_spec)
     return {

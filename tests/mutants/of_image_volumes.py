@@ -189,6 +189,22 @@ MUTANTS: tuple[Mutant, ...] = (
         _RETURNED,
     ),
     safeguard(
+        "unnamed-data-pushed-out",
+        "a replica that has to leave its host takes no room from a replica that can stay",
+        "_add_to_batch",
+        " and _fits_after_stops(task, home, snapshot.requirements_of(task), snapshot)",
+        "",
+        f"{_UNNAMED}::test_a_replica_whose_host_is_lost_does_not_take_the_room_of_another",
+    ),
+    safeguard(
+        "reused-volume-shared",
+        "no task takes over a volume that another task may have taken over",
+        "ended_holder",
+        "(other is holder or is_heir)",
+        "other is holder",
+        "unit/agent/tasks/test_anonymous_volumes.py",
+    ),
+    safeguard(
         "unnamed-data-lost-to-crashes",
         "a task that has run for long has not failed to start",
         "has_failed_to_start",
@@ -199,7 +215,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "unnamed-data-lost-to-fix",
         "failed starts do not count against a corrected spec",
-        "reusable_volumes",
+        "has_failed_too_often",
         " and holder.spec_version == task.spec_version",
         "",
         f"{_UNNAMED}::test_an_update_after_three_failed_starts_gets_the_data",

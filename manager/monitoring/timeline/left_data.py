@@ -23,6 +23,9 @@ from pyswarm.manager.consensus.state.timeline import Timeline
 from pyswarm.manager.monitoring.timeline.entries import recent_entries
 from pyswarm.manager.resources.volume_records.unnamed_volumes import has_failed_to_start
 
+#: The longest time for which a crash loop uses one volume. A volume that has lasted longer gets its own entry.
+_LOOP_S = 600
+
 
 def left_data_entries(tx: Transaction, timeline: Timeline) -> Iterator[TimelineEntry]:
     """Yields an entry for each anonymous volume that the transaction leaves behind."""
@@ -50,8 +53,10 @@ def _left_by(view: View, old: Task) -> Mapping[str, str]:
 def _entry(tx: Transaction, timeline: Timeline, task: Task, path: str, name: str) -> TimelineEntry:
     """Returns the entry for the volume ``name``, of which ``task`` is the oldest user."""
     view, key = tx.view, f"{task.service_id}/{task.slot}/{excerpt(path)}"
-    if task.unnamed_volumes is not None and not task.unnamed_volumes.is_reused and has_failed_to_start(task):
-        for earlier in recent_entries(timeline, task.service_name, tx.now, timedelta(seconds=SERIES_GAP_S)):
+    if task.unnamed_volumes is not None and has_failed_to_start(task):
+        # A short task history has lost the volume's first user, which may have run for long.
+        gap = timedelta(seconds=_LOOP_S if task.unnamed_volumes.is_reused else SERIES_GAP_S)
+        for earlier in recent_entries(timeline, task.service_name, tx.now, gap):
             if (earlier.kind, earlier.key) == (TimelineKind.LEFT_DATA, key):
                 return replace(earlier, until=tx.now, count=earlier.count + 1)
     what = "has started" if task.id in view.tasks else "was removed, and would start again"

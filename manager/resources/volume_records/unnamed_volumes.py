@@ -12,7 +12,12 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.databases import anonymous_database_paths
 from pyswarm.common.docker.image_volumes import added_volumes
-from pyswarm.common.docker.unnamed_data import held_volumes, holder_among, task_keeps_unnamed_data
+from pyswarm.common.docker.unnamed_data import (
+    has_failed_too_often,
+    held_volumes,
+    holder_among,
+    task_keeps_unnamed_data,
+)
 from pyswarm.common.services.colocation import follows
 from pyswarm.common.types import NodeAvailability, Service, Task, TaskState
 from pyswarm.common.types.task import UnnamedVolumes
@@ -47,6 +52,15 @@ def home_of(view: View, task: Task) -> str:
         return ""
     last = last_with_data(service, view.tasks.by_slot(service.id, task.slot))
     return last.node_id if last is not None else ""
+
+
+def gives_up_data(view: View, task: Task) -> bool:
+    """Returns whether failed starts cost a new task all unnamed data of its replica, whichever node it gets."""
+    service = view.services.get(task.service_id)
+    holder = holder_among(view.tasks.by_slot(task.service_id, task.slot))
+    if service is None or holder is None or writes_to_host(service.spec):
+        return False
+    return has_failed_too_often(task, holder)
 
 
 def has_failed_to_start(task: Task) -> bool:

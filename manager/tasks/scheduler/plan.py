@@ -24,7 +24,8 @@
     room that the update has freed for that task.
 11. A replica outside Compose projects goes to its *home*, the node with its anonymous volumes or the paths that it
     has written to, if it fits there once its former tasks have ended. It does not wait for that node otherwise,
-    and leaves a node that keeps failing to create or start its containers.
+    and leaves a node that keeps failing to create or start its containers. It also leaves a node on which it keeps
+    crashing, once the crashes have cost it its volumes.
 """
 
 import itertools
@@ -99,6 +100,8 @@ class SchedulerSnapshot:
         self.owners: Owners | None = None
         #: Returns the ID of the node that has the unnamed data of a task's replica, or an empty string.
         self.home_of: Callable[[Task], str] = lambda _task: ""
+        #: Returns whether a task starts without its replica's unnamed data even on that node.
+        self.gives_up_data: Callable[[Task], bool] = lambda _task: False
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
         """Returns the IDs of the nodes to which the task is restricted by the data of its volumes, or else by its
@@ -234,7 +237,7 @@ def plan_placements(
                 if task.node_id and not task.spec.pyswarm.network_service:
                     yield _confirm(task, snapshot)
                 else:
-                    _add_to_batch(task, kinds, snapshot)
+                    _add_to_batch(task, kinds, snapshot, now_s)
                     yield None
     batches = []
     for (is_free, _), lists in kinds.items():
@@ -249,7 +252,7 @@ def plan_placements(
             yield from _place_alike(tasks, snapshot, now_s)
 
 
-def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot) -> None:
+def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot, now_s: float) -> None:
     """Adds a task to the batch of the tasks that have the same requirements, or begins a new batch."""
     # A task without a service is a batch by itself.
     owner = task.service_id or task.id
@@ -257,7 +260,10 @@ def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot) -> Non
     logs = task.log_driver.name if task.log_driver is not None else ""
     volumes = snapshot.volumes.to_create(task)
     kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, volumes, has_precedence(task))
-    is_free = snapshot.volumes.nodes_for(task) is None and not snapshot.home_of(task)
+    # A replica that has to leave its home counts as free, so that it takes no room from a replica that can stay.
+    home = _usable_home(task, snapshot, now_s)
+    can_stay = home is not None and _fits_after_stops(task, home, snapshot.requirements_of(task), snapshot)
+    is_free = snapshot.volumes.nodes_for(task) is None and not can_stay
     lists = kinds.setdefault((is_free, kind), [])
     alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
     if alike is None:
@@ -365,15 +371,16 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
 
 
 def _usable_home(task: Task, snapshot: SchedulerSnapshot, now_s: float) -> NodeLoad | None:
-    """Returns the node with the unnamed data of the task's replica, or None. Crashes do not count against that
-    node, because a program that crashes there would crash without its data too.
+    """Returns the node with the unnamed data of the task's replica, or None. Crashes count against that node
+    only if the task would start there without its data anyway.
     """
     home = snapshot.cluster.loads.get(snapshot.home_of(task))
     if home is None or not task.past_failures:
         return home
     last = task.past_failures[0].status
     has_not_run = last.state is TaskState.REJECTED or TaskCause.START_FAILED in last.causes
-    return None if has_not_run and home.id in snapshot.cluster.failures.avoided(task, now_s) else home
+    is_avoided = home.id in snapshot.cluster.failures.avoided(task, now_s)
+    return None if is_avoided and (has_not_run or snapshot.gives_up_data(task)) else home
 
 
 def _place_at_home(

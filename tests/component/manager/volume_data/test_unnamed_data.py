@@ -246,10 +246,10 @@ def test_the_task_after_three_failed_starts_on_a_reused_volume_gets_a_new_volume
         admin.crash()
     assert (admin.data(), admin.trash()) == ((1, 2, 3, 4), [])
     admin.crash()
-    assert (admin.data(), admin.trash()) == ((1,), [(1, 2, 3, 4)])
+    assert (admin.home(), admin.data(), admin.trash()) == (home, (1,), [(1, 2, 3, 4)])
     for _ in range(4):
         admin.crash()
-    assert (admin.home(), [line.count for line in admin.told()]) == (home, [2])
+    assert [line.count for line in admin.told()] == [2]
 
 
 def test_crashes_of_tasks_that_have_run_for_long_cost_no_data(admin: Admin) -> None:
@@ -388,3 +388,46 @@ def test_the_host_that_a_service_leaves_for_a_named_host_gets_no_record(admin: A
     admin.world.host("h2").can_start = False
     admin.update("--constraint-rm node.hostname!=h2 --constraint-add node.hostname==h2 --update-order start-first")
     assert (admin.home().name != "h2", admin.records()) == (True, [])
+
+
+@pytest.mark.parametrize("lost_slot", [1, 2])
+def test_a_replica_whose_host_is_lost_does_not_take_the_room_of_another(admin: Admin, lost_slot: int) -> None:
+    admin.create("--replicas 3 --reserve-memory 600M --constraint node.role==worker")
+    homes = {task.slot: admin.world.host(task.node_id) for task in admin.running()}
+    for host in homes.values():
+        admin.world.run(admin.world.lose(host))
+    admin.world.wait(SETTLE_S)
+    del homes[lost_slot]
+    for host in homes.values():
+        host.containers.clear()
+        admin.world.bring_back(host)
+    admin.world.wait(SETTLE_S)
+    hosts = {task.slot: admin.world.host(task.node_id) for task in admin.running()}
+    assert ({slot: host for slot, host in hosts.items() if host.is_up}, admin.trash()) == (homes, [])
+
+
+def test_a_replica_that_gives_up_its_volume_leaves_a_host_on_which_it_keeps_crashing(admin: Admin) -> None:
+    admin.create()
+    home = admin.crowd()
+    for _ in range(7):
+        admin.crash()
+    assert admin.home() is home
+    admin.crash()
+    assert admin.home() is not home
+
+
+def test_a_crash_loop_gets_one_line_although_the_history_is_short(admin: Admin) -> None:
+    admin.run("swarm update --task-history-limit 1")
+    admin.create(ON_H2)
+    for _ in range(12):
+        admin.crash()
+    assert [line.count for line in admin.told()] == [3]
+
+
+def test_a_path_keeps_the_settings_that_a_user_has_given_it(admin: Admin) -> None:
+    admin.create(f"{BIND} {ON_H2}", "web")
+    admin.run(f"volume update h2:{PATH} --backup-keep 3")
+    admin.update()
+    admin.run("service rm app")
+    admin.create(f"{BIND} {ON_H2}", "web")
+    assert [record.settings.backup_keep for record in admin.records()] == ["3"]
