@@ -52,8 +52,8 @@ _OF_CONTAINERS = (
     DRILL_SKIP_LABEL,
     IMAGE_CHECK_LABEL,
 )
-#: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and the
-#: ``pyswarm.path.*`` labels of Compose files, are not listed.
+#: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and a service's
+#: ``pyswarm.path.*`` labels, are not listed.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, CANARY_LABEL, PREFER_LOCAL_LABEL, REACH_STARTING_LABEL),
     "container": _OF_CONTAINERS,
@@ -73,7 +73,7 @@ _DOMAIN_OPTIONS = {label.rpartition(".")[2]: label for label in DOMAIN_LABELS}
 #: How similar a label must be to a known one, to count as misspelt.
 _MISSPELT_RATIO = 0.88
 _MAX_LABEL_CHARS = 64
-_MAX_WARNINGS = 10
+MAX_WARNINGS = 10
 
 
 def label_warnings(keys: Iterable[str], kind: str) -> list[str]:
@@ -82,7 +82,7 @@ def label_warnings(keys: Iterable[str], kind: str) -> list[str]:
     """
     advised = ((key, _advice(key, kind)) for key in keys if key not in KNOWN_LABELS[kind])
     warnings = (f"the label {excerpt(key)} has no effect: {advice}" for key, advice in advised if advice)
-    return list(islice(warnings, _MAX_WARNINGS))
+    return list(islice(warnings, MAX_WARNINGS))
 
 
 def refuse_misspelt_protection(keys: Iterable[str]) -> None:

@@ -3,14 +3,19 @@
 The limits matter because a service's labels are copied into each of its tasks.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Final
 
 from pyswarm.common.docker.labels import MAX_LABEL_VALUE_CHARS
+from pyswarm.common.docker.path_labels import PATH_LABEL_PREFIX
+from pyswarm.common.docker.recorded_paths import normalized, source_of
+from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.services.known_labels import label_warnings
+from pyswarm.common.services.known_labels import MAX_WARNINGS, label_warnings
+from pyswarm.common.services.path_options import path_options
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import ServiceSpec
+from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.common.types.container import VolumeOptions
 from pyswarm.common.volumes.settings import SETTINGS
 
@@ -63,13 +68,29 @@ def service_label_warnings(spec: ServiceSpec) -> list[str]:
     """Returns warnings about probable mistakes in the labels of a service, its containers and its volumes."""
     container = spec.task_template.container_spec
     volumes = [mount.volume_options for mount in container.mounts if mount.volume_options is not None]
+    of_paths = {key: text for key, text in labels_of(spec).items() if key.startswith(PATH_LABEL_PREFIX)}
+    of_container = (key for key in container.labels if key not in spec.labels and key not in of_paths)
     found = [
-        *label_warnings(spec.labels, "service"),
-        *label_warnings((key for key in container.labels if key not in spec.labels), "container"),
+        *label_warnings((key for key in spec.labels if key not in of_paths), "service"),
+        *label_warnings(of_container, "container"),
+        *islice(_path_label_warnings(of_paths, container.mounts), MAX_WARNINGS),
         *label_warnings(dict.fromkeys(key for volume in volumes for key in volume.labels), "volume"),
         *(warning for volume in volumes for warning in _labels_without_option(volume)),
     ]
     return list(dict.fromkeys(found))
+
+
+def _path_label_warnings(labels: Mapping[str, str], mounts: Iterable[Mount]) -> Iterator[str]:
+    """Yields a warning for each ``pyswarm.path.TARGET`` label with an invalid value or an unknown target."""
+    targets = {normalized(mount.target) for mount in mounts if source_of(mount)}
+    for key, text in labels.items():
+        if normalized(key.removeprefix(PATH_LABEL_PREFIX)) not in targets:
+            yield f"the label {excerpt(key)} has no effect: end it with the target of a bind mount"
+            continue
+        try:
+            path_options(text)
+        except InvalidArgument as exc:
+            yield f"the label {excerpt(key)} has no effect: {exc}"
 
 
 def _labels_without_option(volume: VolumeOptions) -> Iterator[str]:

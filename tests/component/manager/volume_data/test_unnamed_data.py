@@ -431,3 +431,16 @@ def test_a_path_keeps_the_settings_that_a_user_has_given_it(admin: Admin) -> Non
     admin.run("service rm app")
     admin.create(f"{BIND} {ON_H2}", "web")
     assert [record.settings.backup_keep for record in admin.records()] == ["3"]
+
+
+@pytest.mark.parametrize(
+    ("option", "warnings"),
+    [
+        ("--label pyswarm.path./uploads=exclude", []),
+        ("--container-label pyswarm.path./uploads/=backup-keep=3", []),
+        ("--label pyswarm.path./uploads=exlude", ['invalid value "exlude"']),
+        (f"--label pyswarm.path.{PATH}=exclude", ["end it with the target of a bind mount"]),
+    ],
+)
+def test_only_a_path_label_without_effect_draws_a_warning(admin: Admin, option: str, warnings: list[str]) -> None:
+    assert re.findall(r"has no effect: ([^:\n]*)", admin.create(f"{BIND} {ON_H2} {option}", "web")) == warnings
