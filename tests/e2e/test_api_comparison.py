@@ -71,8 +71,7 @@ def require_same_reading(sockets: Sockets, seed: int, count: int) -> None:
     """Sends ``count`` respelled requests to both swarms. Each request that Docker Swarm accepts must be accepted,
     and ``inspect`` must then differ only as declared.
     """
-    random = Random(seed)
-    examples = [draw(random) for _ in range(count)]
+    examples = draw(Random(seed), count)
     with ThreadPoolExecutor() as pool:
         dockers, ours = pool.map(partial(answers_to, examples), sockets)
 
@@ -93,7 +92,7 @@ def require_same_reading(sockets: Sockets, seed: int, count: int) -> None:
 
 
 def test_respelled_requests_are_read_as_docker_swarm_reads_them(sockets: Sockets) -> None:
-    require_same_reading(sockets, seed=0, count=60)
+    require_same_reading(sockets, seed=0, count=100)
 
 
 @pytest.mark.seeds(new_for_s=120)

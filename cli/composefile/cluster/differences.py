@@ -477,4 +477,8 @@ API_DIFFERENCES: dict[str, Difference] = {
         "`Containers` and `Peers` of the network `ingress`",
         "They list only tasks and their nodes. Docker adds `ingress-sbox` and every node.",
     ),
+    "node-membership": Difference(
+        "The filter `membership` of the list of nodes",
+        "Every node is `accepted`. In Docker, a node counts as `pending` once it has been updated.",
+    ),
 }

@@ -36,6 +36,7 @@ def record(socket: str) -> tuple[Answers, dict[str, str]]:
         if not key.startswith("networks/"):
             swarm.update(key)
     swarm.refuse()
+    swarm.list_accepted_nodes()
     swarm.ids["networks/ingress"] = swarm.send("GET", "/networks/ingress")["Body"]["Id"]
     swarm.read("networks/ingress")
     for key in reversed(made):
@@ -106,6 +107,9 @@ class Recorder:
         """Tries to remove objects that a service uses."""
         for key in ("networks/subnet", "secrets/password", "configs/settings"):
             self._record(f"{key}/remove-used", "DELETE", self._path(key))
+
+    def list_accepted_nodes(self) -> None:
+        self._record("nodes/accepted/list", "GET", '/nodes?filters={"membership":["Accepted"]}')
 
     def remove(self, key: str) -> None:
         def is_unused() -> bool:

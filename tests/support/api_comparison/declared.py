@@ -75,6 +75,7 @@ PATTERNS: dict[str, list[Field]] = {
     ],
     "auxiliary-addresses": [Field("networks/full/.*", r"IPAM\.Config\.AuxiliaryAddresses", "absent", "{.+}")],
     "ingress-members": [Field("networks/ingress/inspect", "Containers|Peers", _ANY, r"null|\[\]")],
+    "node-membership": [Field("nodes/accepted/list", "", r"\[\]", r"\[{.+}\]")],
 }
 
 

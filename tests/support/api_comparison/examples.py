@@ -33,17 +33,23 @@ _BODIES: dict[str, dict[str, Json]] = {
     "configs": {name: {**body, "Name": _NAME} for name, body in objects.CONFIGS.items()},
     "nodes": objects.NODES,
     "swarm": objects.SWARMS,
+    "volumes": {"full": {**objects.VOLUME, "Name": _NAME}},
+    "containers": {"full": objects.CONTAINER},
+    **{name: {"full": body} for name, body in objects.DECLINED.items()},
 }
 _EMPTY = {kind: empty_values(bodies.values()) for kind, bodies in _BODIES.items()}
 # False would ask for a network without IPv4, which pyswarm refuses. Engine 26 does not know the field.
 _EMPTY["networks"][()]["EnableIPv4"] = None
 #: The filters of each kind's list. Those of nodes and tasks have words that the engine takes in any letter case.
+#: The filter ``membership`` is missing because its results differ: see the row ``node-membership``.
 _FILTERS = {
     "nodes": {"role": "manager"},
     "tasks": {"desired-state": "accepted"},
     "secrets": {"name": "pass", "label": "tier=front"},
     "networks": {"driver": "overlay", "scope": "swarm"},
 }
+#: The fields of ``inspect`` that hold the settings, for the kinds that have no ``Spec``. All of a network's count.
+_SETTINGS = {"volumes": ("Name", "Driver", "Labels", "Options"), "containers": ("Config", "HostConfig")}
 #: The requests, and how often each is drawn.
 _WEIGHTS = {
     ("services", "create"): 10,
@@ -52,6 +58,8 @@ _WEIGHTS = {
     **{(kind, action): 1 for kind in ("secrets", "configs") for action in ("create", "update")},
     ("nodes", "update"): 1,
     ("swarm", "update"): 1,
+    **{(kind, "create"): 0.5 for kind in _SETTINGS},
+    **{(name, "decline"): 0.5 for name in objects.DECLINED},
     **{(kind, "list"): 0.25 for kind in _FILTERS},
 }
 
@@ -60,7 +68,7 @@ class Example(NamedTuple):
     """A respelled request."""
 
     kind: str
-    #: ``create``, ``update`` or ``list``.
+    #: ``create``, ``update`` or ``list``, or ``decline`` for the requests in ``objects.DECLINED``.
     action: str
     #: The name of the object in ``objects.py`` that the request describes.
     name: str
@@ -68,9 +76,31 @@ class Example(NamedTuple):
     text: str
 
 
-def draw(random: Random) -> Example:
-    """Returns a random request."""
-    ((kind, action),) = random.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
+def draw(random: Random, count: int) -> list[Example]:
+    """Returns ``count`` random examples. The first ones respell each body of each request with every habit,
+    because chance alone reaches a rare field such as a port's protocol only once in hundreds of examples.
+    """
+    examples = [
+        _example(random, kind, action, name, has_every_habit=True)
+        for kind, action in _WEIGHTS
+        for name in _names(kind, action)
+    ]
+    for kind, action in random.choices(list(_WEIGHTS), list(_WEIGHTS.values()), k=count - len(examples)):
+        examples.append(_example(random, kind, action, random.choice(_names(kind, action)), has_every_habit=False))
+    return examples
+
+
+def _names(kind: str, action: str) -> list[str]:
+    """Returns the names of the bodies that a request may have."""
+    if action == "list":
+        return ["all"]
+    if (kind, action) == ("services", "update"):
+        # Docker Engine can crash if a service is removed just after an update has removed one of its tasks.
+        return [name for name, body in _BODIES[kind].items() if body.get("Mode") == objects.NO_REPLICAS]
+    return list(_BODIES[kind])
+
+
+def _example(random: Random, kind: str, action: str, name: str, has_every_habit: bool) -> Example:
     if action == "list":
         filters: Json = {}
         for key, value in _FILTERS[kind].items():
@@ -78,15 +108,11 @@ def draw(random: Random) -> Example:
             filters[key] = [word]
         if random.random() < 0.5:
             filters = {key: dict.fromkeys(words, True) for key, words in filters.items()}
-        return Example(kind, action, "all", json.dumps(filters))
-    bodies = list(_BODIES[kind].items())
-    if (kind, action) == ("services", "update"):
-        # Docker Engine can crash if a service is removed just after an update has removed one of its tasks.
-        bodies = [(name, body) for name, body in bodies if body.get("Mode") == objects.NO_REPLICAS]
-    name, body = random.choice(bodies)
+        return Example(kind, action, name, json.dumps(filters))
+    body = _BODIES[kind][name]
     if action == "update":
         body = {**body, "Labels": {**(body.get("Labels") or {}), "release": str(random.randrange(1000))}}
-    return Example(kind, action, name, respelled(random, body, _EMPTY[kind]))
+    return Example(kind, action, name, respelled(random, body, _EMPTY[kind], has_every_habit))
 
 
 def answers_to(examples: Sequence[Example], socket: str) -> dict[Example, tuple[Json, Answers]]:
@@ -96,10 +122,10 @@ def answers_to(examples: Sequence[Example], socket: str) -> dict[Example, tuple[
     lanes: dict[tuple[str, str], list[Example]] = defaultdict(list)
     alone = []
     for example in examples:
-        if example.action == "list" or example.kind in ("nodes", "swarm"):
+        if example.action in ("list", "decline") or example.kind in ("nodes", "swarm"):
             alone.append(example)
         else:
-            lanes[example.kind, _BODIES[example.kind][example.name]["Name"]].append(example)
+            lanes[example.kind, _BODIES[example.kind][example.name].get("Name", "")].append(example)
     swarm = Recorder(socket)
 
     def send(lane: list[Example]) -> dict[Example, tuple[Json, Answers]]:
@@ -132,15 +158,19 @@ class _Sender(Recorder):
         if action == "list":
             answer = self.send("GET", f"/{kind}?filters={quote(text)}")
             return answer, {step: {"Status": answer["Status"], "Body": len(answer["Body"])}}
+        if action == "decline":
+            answer = self.send("POST", f"/swarm/{kind}", text.encode())
+            is_read = answer["Status"] != HTTPStatus.BAD_REQUEST
+            return answer, {step: answer} if is_read else {}
         with self._object_before(example) as path:
             body = self._with_ids(text)
             answer = self._send_update(path, body) if path else self.send("POST", f"/{kind}/create", body)
             if answer["Status"] >= HTTPStatus.BAD_REQUEST:
                 return answer, {}
             if path:
-                return answer, self._shown(step, path)
+                return answer, self._shown(kind, step, path)
             with self._created(kind, answer) as path:
-                return answer, self._shown(step, path)
+                return answer, self._shown(kind, step, path)
 
     @contextmanager
     def _object_before(self, example: Example) -> Iterator[str]:
@@ -163,7 +193,7 @@ class _Sender(Recorder):
     def _created(self, kind: str, answer: Json) -> Iterator[str]:
         """Yields the path of the object whose creation has this answer, and then removes the object."""
         key = f"{kind}/{_NAME}"
-        self.ids[key] = answer["Body"].get("ID") or answer["Body"]["Id"]
+        self.ids[key] = answer["Body"].get("ID") or answer["Body"].get("Id") or answer["Body"]["Name"]
         path = f"/{kind}/{self.ids[key]}"
         if kind == "networks":
             self.wait_allocated(key)
@@ -180,11 +210,13 @@ class _Sender(Recorder):
             if "out of sequence" not in str(answer):
                 return answer
 
-    def _shown(self, step: str, path: str) -> Answers:
+    def _shown(self, kind: str, step: str, path: str) -> Answers:
         """Returns what ``inspect`` shows of the settings of an object."""
-        answer = self.send("GET", path)
+        answer = self.send("GET", f"{path}/json" if kind == "containers" else path)
         if "Spec" in answer["Body"]:
             answer["Body"] = {"Spec": answer["Body"]["Spec"]}
+        elif kind in _SETTINGS:
+            answer["Body"] = {key: answer["Body"][key] for key in _SETTINGS[kind]}
         return with_names({step: answer}, self.ids)
 
     def _with_ids(self, text: str) -> bytes:

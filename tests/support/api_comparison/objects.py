@@ -88,6 +88,22 @@ SWARMS: dict[str, Json] = {
     }
     for limit in (5, 6)
 }
+VOLUME: Json = {"Driver": "local", "DriverOpts": {"type": "tmpfs", "device": "tmpfs"}, "Labels": _LABELS}
+CONTAINER: Json = {
+    "Image": _IMAGE,
+    "Hostname": "alone",
+    "Cmd": ["true"],
+    "Env": ["A=1"],
+    "Labels": _LABELS,
+    "HostConfig": {"NetworkMode": "none", "ReadonlyRootfs": True, "RestartPolicy": {"Name": "on-failure"}},
+}
+_ADDRESSES = {"ListenAddr": "127.0.0.1:2377", "AdvertiseAddr": "127.0.0.1", "Availability": "active"}
+#: The requests ``/swarm/NAME`` that an unlocked manager reads and then declines, so that they change nothing.
+DECLINED: dict[str, Json] = {
+    "init": {**_ADDRESSES, "ForceNewCluster": False, "SubnetSize": 24, "Spec": SWARMS["history-5"]},
+    "join": {**_ADDRESSES, "RemoteAddrs": ["127.0.0.1:2377"], "JoinToken": "SWMTKN-1-none"},
+    "unlock": {"UnlockKey": "SWMKEY-1-none"},
+}
 
 
 def services(ids: Mapping[str, str]) -> dict[str, Json]:

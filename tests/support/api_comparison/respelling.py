@@ -62,22 +62,27 @@ def empty_values(bodies: Iterable[Json]) -> EmptyValues:
 
 
 def in_any_case(random: Random, word: str) -> str:
-    """Returns the word in a random letter case."""
-    return random.choice(_CASES)(word)
+    """Returns the word in another letter case, if it has letters."""
+    return random.choice([case(word) for case in _CASES if case(word) != word] or [word])
 
 
-def respelled(random: Random, body: Json, empty: EmptyValues) -> str:
-    """Returns the JSON of ``body`` in a random spelling."""
-    return _Speller(random, empty).text(body, ()) + random.choice(("", "", "\n", "\r\n"))
+def respelled(random: Random, body: Json, empty: EmptyValues, has_every_habit: bool) -> str:
+    """Returns the JSON of ``body`` in a random spelling. ``has_every_habit`` respells all its words and bytes, and
+    much of the rest.
+    """
+    return _Speller(random, empty, has_every_habit).text(body, ()) + random.choice(("", "", "\n", "\r\n"))
 
 
 class _Speller:
-    """Spells like one program, which has only some of the habits."""
+    """Spells like one program, which may have only some of the habits."""
 
-    def __init__(self, random: Random, empty: EmptyValues) -> None:
+    def __init__(self, random: Random, empty: EmptyValues, has_every_habit: bool) -> None:
         self._random = random
         self._empty = empty
-        self._rates: dict[str, float] = defaultdict(lambda: random.choice((0.0, 0.0, 0.1, 0.6)))
+        rates = (0.6,) if has_every_habit else (0.0, 0.0, 0.1, 0.6)
+        self._rates: dict[str, float] = defaultdict(lambda: random.choice(rates))
+        if has_every_habit:
+            self._rates |= {"words": 1.0, "bytes": 1.0}
         self._comma = random.choice((",", ", ", ",\n\t"))
 
     def _does(self, habit: str) -> bool:
