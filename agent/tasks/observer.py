@@ -1,5 +1,6 @@
 """Derives a task's status from its container, as the engine shows it."""
 
+from collections.abc import Container
 from contextlib import suppress
 
 from pyswarm.agent.engine import (
@@ -17,10 +18,9 @@ from pyswarm.agent.tasks.watches.all import Watches
 from pyswarm.agent.tasks.watches.port_readiness import (
     describe_closed,
 )
+from pyswarm.common.services.domain_bypass import BYPASS_REMEDY, DEFAULT_HTTP_PORT
 from pyswarm.common.types import Task, TaskState, TaskStatus
 from pyswarm.common.types.task import ContainerTraits
-
-DEFAULT_HTTP_PORT = 80
 
 
 class ContainerObserver:
@@ -184,13 +184,22 @@ class ContainerObserver:
         """
         return self._task.domain_port == 0 and not self.image_port
 
-    async def report_image_port(self) -> None:
+    async def report_image_port(self, forbidden: Container[int] = ()) -> None:
         """Tells the managers to which container port the HTTPS proxy is to send requests, if the user gave the
         service a domain name without a port: the image's only exposed TCP port, or else port 80.
+
+        Raises EngineError if that port is ``forbidden``. The port is not reported then, because the managers would
+        take it for a bypass that is open already.
         """
         if self.needs_image_port:
             ports = await self._context.engine.image_ports(self._task.container_name)
-            self.image_port = ports[0] if len(ports) == 1 else DEFAULT_HTTP_PORT
+            port = ports[0] if len(ports) == 1 else DEFAULT_HTTP_PORT
+            if port in forbidden:
+                raise EngineError(
+                    f"the image serves the domain on port {port}, and publishing that port would bypass the "
+                    f"domain's protection: {BYPASS_REMEDY}"
+                )
+            self.image_port = port
             self._driver.report_again()
 
     async def _report_image_digests(self, container: ContainerInfo) -> None:

@@ -173,10 +173,11 @@ class ContainerSteps:
         if task.replaces:
             # The managers choose the order of the update as soon as the task is ready.
             self._observer.traits = traits_of(self._task, await context.engine.inspect(task.container_name))
+        # This comes before READY, at which a stop-first update stops the old task.
+        await self._observer.report_image_port(task.forbidden_image_ports)
         self._created, self._provided, self.is_pruned = container, providing, False
         self._observer.is_outdated = False
         self._enter(TaskState.READY, container)
-        await self._observer.report_image_port()
 
     @property
     def _network(self) -> NetworkState:

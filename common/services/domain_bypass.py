@@ -2,13 +2,14 @@
 
 1. A TCP port bypasses them if its target serves one of the domains, unless the port has a loopback address or the
    service has the label ``pyswarm.ports.allow``.
-2. A domain that names no port is served on the port that the service's tasks have read from their image. Until a
-   task has done so, any target may be that port.
+2. A domain that names no port is served on the port that the service's tasks have read from their image. A new
+   image may have another port, so an agent rejects a task whose image's port would be bypassed. For a task that
+   no agent checks in this way, any target may be that port until the task has read it.
 3. While canaries wait, a port also leads to the stable version's target, and so must not bypass that either.
 4. A rollback leaves out a bypassing port, unless that target is open to the same clients already.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -20,6 +21,8 @@ from pyswarm.common.services.published_ports import is_on_loopback, ports_of, wi
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import PortConfig, Service, ServiceSpec, Task
 
+#: The port that serves a domain unless the domain names a port, or the image exposes exactly one.
+DEFAULT_HTTP_PORT = 80
 BYPASS_REMEDY = (
     "remove the port, publish it on a loopback address such as 127.0.0.1, or name its clients with the label "
     f"{PORTS_ALLOW_LABEL}"
@@ -33,6 +36,32 @@ def image_ports_of(tasks: Sequence[Task]) -> set[int]:
     reporting = [task for task in tasks if task.status.image_port]
     live = [task for task in reporting if not task.status.state.ended]
     return {task.status.image_port for task in live or reporting}
+
+
+def possible_image_ports(tasks: Sequence[Task], *, do_agents_check: bool) -> set[int]:
+    """Returns the image ports against which a change of a service is checked, with ``UNKNOWN_PORT`` if that may be
+    any port. ``do_agents_check`` says that each new task will be held to its ``forbidden_image_ports``.
+    """
+    published = (task for task in tasks if _public_targets(task) and not task.status.state.ended)
+    if any(not (task.status.image_port or task.forbidden_image_ports) for task in published):
+        return {UNKNOWN_PORT}
+    return image_ports_of(tasks) or {DEFAULT_HTTP_PORT if do_agents_check else UNKNOWN_PORT}
+
+
+def forbidden_image_ports(service: Service, task: Task, others: Iterable[Task]) -> tuple[int, ...]:
+    """Returns the ports on which the image of a new task must not serve the service's domains, because one of the
+    task's published ports would then bypass their protection.
+
+    A port is left out if the service's ``others`` tasks have that bypass already, as an earlier release has
+    allowed: the tasks that have not ended, or else the newest task.
+    """
+    has_unnamed_port = any(str(domain) not in task.domain_target.ports for domain in service.endpoint.domains)
+    if task.domain_port != UNKNOWN_PORT or not has_unnamed_port or not _is_protected_only_by_proxy(service.spec):
+        return ()
+    reporting = sorted((other for other in others if other.status.image_port), key=lambda other: other.created_at)
+    present = [other for other in reporting if not other.status.state.ended] or reporting[-1:]
+    bypassed = {other.status.image_port for other in present if other.status.image_port in _public_targets(other)}
+    return tuple(sorted(_public_targets(task) - bypassed))
 
 
 def bypassing_ports(spec: ServiceSpec, image_ports: Collection[int] = ()) -> list[PortConfig]:
@@ -88,7 +117,15 @@ def _is_protected_only_by_proxy(spec: ServiceSpec) -> bool:
 
 def _public_ports(spec: ServiceSpec) -> list[PortConfig]:
     """Returns the TCP ports that a spec publishes on another address than a loopback address."""
-    return [port for port in ports_of(spec) if port.protocol == "tcp" and not is_on_loopback(port)]
+    return list(filter(_is_public, ports_of(spec)))
+
+
+def _public_targets(task: Task) -> set[int]:
+    return {port.target_port for port in task.ports if _is_public(port)}
+
+
+def _is_public(port: PortConfig) -> bool:
+    return port.protocol == "tcp" and not is_on_loopback(port)
 
 
 def _ports_to_domains(spec: ServiceSpec, image_ports: Collection[int]) -> list[PortConfig]:

@@ -323,6 +323,9 @@ class Task(Object, frozen=True):
     is_on_file_server: dict[str, bool] = {}
     #: None until the task's node has reported data in such a volume.
     unnamed_volumes: Annotated[UnnamedVolumes | None, Since(11)] = None
+    #: The task is rejected if its image's port is one of these, as a published port would then bypass the
+    #: protection of its domains.
+    forbidden_image_ports: Annotated[tuple[int, ...], Since(11)] = ()
 
     def with_stop_reason(self, reason: str | Caused[DecisionCause]) -> "Task":
         """Returns the task with another stop reason, and with that reason's cause."""

@@ -233,7 +233,7 @@ class ServiceChanges:
             if is_rollback:
                 tx.update(service := not_started(service, None, now))
             else:
-                require_no_bypass(tx.view, service, None)
+                require_no_bypass(tx, service, None)
             return ended.stop(tx, spec.name) if is_stopped else service
 
         return await self._store_service(build, "service create", existing)
@@ -390,7 +390,7 @@ class ServiceChanges:
                 require_databases_in_use(tx.view.volumes.values(), changed, service)
                 check_service(callers_view(tx.view), changed, service, tx.now)
             if trigger is Trigger.UPDATE:
-                require_no_bypass(tx.view, changed, None if is_deployment else service)
+                require_no_bypass(tx, changed, None if is_deployment else service)
             # A leader of the previous release would promote without releasing what only the stable version has.
             versions = changed if tx.can_store(NEW_FORMAT) else replace(changed, canaries=None)
             changed = with_paths(tx, replace(changed, endpoint=with_endpoint(tx.view, versions).endpoint))

@@ -138,7 +138,7 @@ class TrialDeployment:
         check_object(self._caller, present, service, tx.view)
         require_no_further_writer(service, present)
         if trigger is Trigger.UPDATE:
-            require_no_bypass(tx.view, service, None)
+            require_no_bypass(tx, service, None)
         for secret_id, require in (
             (service.endpoint.domain_certificate, require_certificate),
             (service.endpoint.domain_options.auth, require_passwords),

@@ -531,7 +531,7 @@ class Planner:
         the ``changed`` services would miss it: its service is unchanged, or Docker Compose still holds the port.
         """
         specs = [request.spec for request in self._requests.values() if may_bypass(request.spec)]
-        if self._choices.move_in is not None:
+        if self._choices.move_in is not None and self._choices.move_in.ports:
             require_no_bypass_in_new(specs, before.services)
         unchanged = [spec for spec in specs if spec["Name"] not in changed]
         if unchanged and not self._choices.keep_existing:

@@ -6,6 +6,7 @@ An automatic rollback skips these checks, and needs only what ``allocator.domain
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT, runs_this_release
 from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.domains.labels import (
     PROXY_LABEL,
@@ -17,9 +18,15 @@ from pyswarm.common.domains.labels import (
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.security.own_certificate import read_own_certificate
-from pyswarm.common.services.domain_bypass import bypass_text, bypassing_ports_of, image_ports_of
+from pyswarm.common.services.domain_bypass import (
+    DEFAULT_HTTP_PORT,
+    bypass_text,
+    bypassing_ports_of,
+    image_ports_of,
+    possible_image_ports,
+)
 from pyswarm.common.types import Endpoint, Node, Service
-from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.domains import port_conflicts, proxy_ports, sharing_names
 from pyswarm.manager.resources.allocator.domains import port_refusal
 from pyswarm.manager.resources.domains.protection import unreachable_proxies, wildcard_warnings
@@ -65,16 +72,18 @@ def _require_not_listening(view: View, node: Node) -> None:
             )
 
 
-def require_no_bypass(view: View, service: Service, before: Service | None) -> None:
+def require_no_bypass(tx: Transaction, service: Service, before: Service | None) -> None:
     """Raises InvalidArgument if a published port bypasses the password or the list of clients of the service's
     domains, unless that port did so ``before`` the change. With None, every such port is refused, which is right
     for a new service and for the deployment of a file.
     """
-    image_ports = image_ports_of(view.tasks.by_service(service.id))
+    tasks = tx.view.tasks.by_service(service.id)
+    is_upgraded = all(runs_this_release(node.description) for node in tx.view.nodes.values())
+    image_ports = possible_image_ports(tasks, do_agents_check=is_upgraded and tx.can_store(NEW_FORMAT))
     known = bypassing_ports_of(before, image_ports) if before is not None else []
     for port in bypassing_ports_of(service, image_ports):
         if port not in known:
-            raise InvalidArgument(bypass_text(service.spec, port, image_ports))
+            raise InvalidArgument(bypass_text(service.spec, port, image_ports & image_ports_of(tasks)))
 
 
 def require_passwords(view: View, service: Service, stored: Service | None) -> None:
@@ -145,7 +154,7 @@ def _protection_warnings(view: View, service: Service, before: Service | None) -
     if not endpoint.domains:
         yield f"without the label {DOMAIN_LABEL}, nothing is protected by {labels}"
         return
-    image_ports = image_ports_of(view.tasks.by_service(service.id))
+    image_ports = image_ports_of(view.tasks.by_service(service.id)) or {DEFAULT_HTTP_PORT}
     for port in bypassing_ports_of(service, image_ports)[:1]:
         yield bypass_text(service.spec, port, image_ports)
     if before is not None and protection_of(before.spec) != protection:

@@ -10,7 +10,9 @@ from functools import partial
 from msgspec.structs import replace
 
 from pyswarm.common.causes import caused
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.domain_bypass import forbidden_image_ports
 from pyswarm.common.services.service_versions import ServiceVersion, versions_of
 from pyswarm.common.types import (
     RegistryAuth,
@@ -312,6 +314,9 @@ def _new_task(tx: Transaction, service: Service, version: ServiceVersion, action
         task = replace(task, pull_auth=RegistryAuth(value=version.pull_auth.value))
     task = with_settings_for_pause(tx.view, service, version, task, tx.now)
     task = _with_start_terms(tx, service, version, task)
+    if task.ports and service.endpoint.domain_options.is_protected and tx.can_store(NEW_FORMAT):
+        others = tx.view.tasks.by_service(service.id)
+        task = replace(task, forbidden_image_ports=forbidden_image_ports(service, task, others))
     return (
         with_history_event(task, TaskEvent(at=tx.now, event=HELD, why=action.held_for))
         if action.held_for

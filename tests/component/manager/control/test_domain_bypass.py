@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import Raw
 from msgspec.structs import replace
 from support.clients import docker
 from support.compose_swarm import ComposeSwarm, compose_swarm
@@ -12,9 +13,12 @@ from support.compose_swarm import ComposeSwarm, compose_swarm
 from pyswarm.cli.deploy.planning.protection import require_no_bypass_in_new
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.causes import UpdateCause, UpdateFacts
+from pyswarm.common.compatibility import previous_release
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.domains.labels import protection_of
 from pyswarm.common.services.published_ports import ports_of
-from pyswarm.manager.consensus.state import Transaction
+from pyswarm.common.types import Task
+from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.orchestrator.actions import RollBack
 from pyswarm.manager.tasks.orchestrator.rollback import roll_back
@@ -23,6 +27,8 @@ pytestmark = pytest.mark.slow
 
 REFUSAL = "clients of port 8080 bypass pyswarm.domain.allow"
 SITE = {"pyswarm.domain": "a.test", "pyswarm.domain.port": "80"}
+NO_PORT = {"pyswarm.domain": "a.test"}
+GOLDEN = Path(__file__).parents[3] / "golden/state/forbidden_image_ports_v11.hex"
 ALLOW = {"pyswarm.domain.allow": "192.0.2.1"}
 UPDATE = ("service", "update", "-d", "--no-resolve-image")
 QUICK = {"update_config": {"monitor": "50ms"}}
@@ -59,6 +65,27 @@ async def protect_as_an_earlier_release(swarm: ComposeSwarm) -> None:
     await swarm.store.update(build)
 
 
+async def report_image_port(swarm: ComposeSwarm, port: int) -> None:
+    def build(tx: Transaction) -> None:
+        for task in tx.view.tasks.by_service(swarm.service("web").id):
+            tx.update(replace(task, status=replace(task.status, image_port=port)))
+
+    await swarm.store.update(build)
+
+
+async def report_format(swarm: ComposeSwarm, number: int) -> None:
+    def build(tx: Transaction) -> None:
+        for node in list(tx.view.nodes.values()):
+            tx.update(replace(node, description=with_format(node.description, number)))
+
+    await swarm.store.update(build)
+
+
+def forbidden(swarm: ComposeSwarm) -> set[tuple[int, ...]]:
+    tasks = swarm.store.view.tasks.by_service(swarm.service("web").id)
+    return {task.forbidden_image_ports for task in tasks if task.is_wanted}
+
+
 async def test_a_port_to_the_domains_port_needs_an_address_or_a_list(swarm: ComposeSwarm) -> None:
     refusal = await up(swarm, SITE | ALLOW, "8080:80", code=1)
     assert all(part in refusal for part in (REFUSAL, "127.0.0.1", "pyswarm.ports.allow"))
@@ -74,19 +101,45 @@ async def test_a_port_to_the_domains_port_needs_an_address_or_a_list(swarm: Comp
     assert REFUSAL in await swarm.pyswarm(*UPDATE, "--label-rm=pyswarm.ports.allow", "app_web", code=1)
 
 
-async def test_every_port_counts_until_a_task_has_read_the_images_port(swarm: ComposeSwarm) -> None:
-    site = {"pyswarm.domain": "a.test"}
-    assert "with the label pyswarm.domain.port" in await up(swarm, site | ALLOW, "2222:22", code=1)
-    await up(swarm, site, "2222:22")
+async def test_every_port_counts_for_a_task_that_no_agent_checks(swarm: ComposeSwarm) -> None:
+    await report_format(swarm, previous_release.FORMAT)
+    assert "with the label pyswarm.domain.port" in await up(swarm, NO_PORT | ALLOW, "2222:22", code=1)
+    await report_format(swarm, previous_release.NEW_FORMAT)
+    await up(swarm, NO_PORT, "2222:22")
+    assert "with the label pyswarm.domain.port" in await up(swarm, NO_PORT | ALLOW, "2222:22", code=1)
 
-    def report(tx: Transaction) -> None:
-        for task in tx.view.tasks.by_service(swarm.service("web").id):
-            tx.update(replace(task, status=replace(task.status, image_port=3000)))
+    await report_image_port(swarm, 3000)
+    await up(swarm, NO_PORT | ALLOW, "2222:22")
+    assert "up to date" in await up(swarm, NO_PORT | ALLOW, "2222:22")
+    assert REFUSAL in await up(swarm, NO_PORT | ALLOW, "8080:3000", code=1)
 
-    await swarm.store.update(report)
-    await up(swarm, site | ALLOW, "2222:22")
-    assert "up to date" in await up(swarm, site | ALLOW, "2222:22")
-    assert REFUSAL in await up(swarm, site | ALLOW, "8080:3000", code=1)
+
+async def test_a_new_image_must_not_serve_the_domain_on_a_published_port(swarm: ComposeSwarm) -> None:
+    await report_format(swarm, previous_release.NEW_FORMAT)
+    assert "with the label pyswarm.domain.port" in await up(swarm, NO_PORT | ALLOW, "8080:80", code=1)
+    ports = ("2222:22", "53:53/udp", "127.0.0.1:9000:9000")
+    assert "bypass" not in await up(swarm, NO_PORT | ALLOW, *ports)
+    assert forbidden(swarm) == {(22,)}
+    assert "up to date" in await up(swarm, NO_PORT | ALLOW, *ports)
+
+    await report_image_port(swarm, 3000)
+    await swarm.pyswarm("service", "update", "--no-resolve-image", "--image=web:2", "app_web")
+    assert forbidden(swarm) == {(22,)}
+    await up(swarm, NO_PORT | ALLOW | {"pyswarm.ports.allow": "192.0.2.1"}, "2222:22")
+    assert forbidden(swarm) == {()}
+
+
+async def test_a_service_that_is_bypassed_already_gets_further_tasks(swarm: ComposeSwarm) -> None:
+    await up(swarm, NO_PORT, "8080:3000", "2222:22")
+    await report_image_port(swarm, 3000)
+    await protect_as_an_earlier_release(swarm)
+    await swarm.pyswarm("service", "scale", "app_web=2")
+    assert forbidden(swarm) == {(), (22,)}
+
+
+def test_the_encoding_of_forbidden_image_ports_has_not_changed() -> None:
+    stored = Task(id="t", forbidden_image_ports=(22, 80))
+    assert entry.decode_object(entry.kind_of(stored), Raw(bytes.fromhex(GOLDEN.read_text()))) == stored
 
 
 async def test_an_open_port_is_reported_and_stops_only_the_deployment_of_its_file(swarm: ComposeSwarm) -> None:
