@@ -250,10 +250,13 @@ class Auditor(StoreLoop):
         placement = task.spec.placement
         on_node = self._of_node.get(node.id, {}).values()
         there = [t for t in on_node if t.id != task.id and t.is_placed and not t.status.state.ended]
+        limit = placement.max_replicas
+        # An exchange under the same maximum adds no replica to a node that a canary may have filled.
+        is_exchange = any(t.id == task.replaces and t.spec.placement.max_replicas == limit for t in there)
         # It starts only after the task that it replaces has ended.
         there = [t for t in there if t.id != task.replaces]
         of_service = sum(1 for t in there if t.service_id == task.service_id and t.is_wanted)
-        assert not placement.max_replicas or of_service < placement.max_replicas, f"too many on a node: {task}"
+        assert not limit or of_service < limit or is_exchange, f"too many on a node: {task}"
         assert constraints.fits(constraints.parse(placement.constraints), node), f"on an unfit node: {task}"
         taken = {port for t in there for port in host_ports(t)}
         assert not taken.intersection(host_ports(task)), f"its port is taken: {task}"

@@ -17,6 +17,7 @@ from pyswarm.common.types import (
     Dependency,
     EndpointSpec,
     NetworkAttachmentConfig,
+    Placement,
     PortConfig,
     RestartPolicy,
     Secret,
@@ -82,6 +83,17 @@ async def test_a_stable_replica_restarts_by_its_own_settings(user: User, changes
     await user.swarm.agents.fail(user.wanted("web")[-1].id)
     await user.swarm.clock.advance(10)
     assert [task.slot for task in user.wanted("web") if task.is_serving][-2:] == [2, 3]
+
+
+async def test_a_restart_replaces_a_stable_replica_whose_node_a_canary_has_filled(user: User) -> None:
+    await deploy(user, "v1", replicas=5, placement=Placement(max_replicas=1))
+    *_, node_id = (task.node_id for task in user.wanted("web") if task.is_serving)
+    await deploy(user, "v2", replicas=5, placement=Placement(constraints=(f"node.id=={node_id}",)))
+    before = {task.id for task in user.wanted("web")}
+    await user.actions.restart("web", user.service("web").version.index)
+    await user.swarm.clock.advance(60)
+    assert not before & {task.id for task in user.wanted("web")}
+    assert user.service("web").awaits_promotion
 
 
 @pytest.mark.parametrize("how", ["promotion", "rollback"])
