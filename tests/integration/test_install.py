@@ -46,7 +46,7 @@ def machine(tmp_path: Path) -> Iterator[InstallHost]:
 def test_install_sh_installs_upgrades_and_uninstalls_without_leaving_anything(
     machine: InstallHost, tmp_path: Path
 ) -> None:
-    first, second, broken = (machine.take(wheel(tmp_path, release)) for release in ("1.0", "1.1", "broken"))
+    first, second, broken = (machine.take(wheel(tmp_path, release)) for release in ("1.0", "1.1", "1.2-broken"))
     before = machine.changed()
 
     done = machine.run(SCRIPT, first)

@@ -137,7 +137,8 @@ def test_a_move_does_not_wait_without_end(world: World) -> None:
 def test_a_move_leaves_a_library_to_its_own_schedule(world: World) -> None:
     run(world, "swarm update --volume-backup-every 1h")
     up(world, VOLUME, labels=DAILY)
-    fill(world, VOLUME)
+    # The schedule may begin at once, so its backup has to outlast the command.
+    fill(world, VOLUME, backup_s=30)
     assert "its schedule backs it up in the background" in back_up_after_move(world)
     assert backed_up(world) == {DATABASE}
     world.wait(FIRST_BACKUP_WITHIN_S)
