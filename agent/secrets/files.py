@@ -49,9 +49,9 @@ class MemoryDirectories(Protocol):
         """
         ...
 
-    def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
+    def build(self, name: str, files: Sequence[FileInMemory]) -> None:
         """Creates the in-memory directory of the task with the ID ``name``, with these files, and replaces an
-        existing directory of that name. ``can_execute`` allows the files to be executed.
+        existing directory of that name.
         """
         ...
 
@@ -118,9 +118,8 @@ class TaskFiles:
             if not await asyncio.to_thread(self._folders.is_complete, task.id):
                 specs = dict(self._specs)  # the leader may withdraw some meanwhile
                 files = await asyncio.to_thread(_files_with_contents, task, specs, node)
-                can_execute = any(isinstance(file, PlacedArchive) for file in planned)
                 try:
-                    await asyncio.to_thread(self._folders.build, task.id, files, can_execute=can_execute)
+                    await asyncio.to_thread(self._folders.build, task.id, files)
                 except OSError as exc:
                     raise EngineError(f"cannot write secrets and configs: {exc.strerror or exc}") from exc
         folder = self._folders.path(task.id)

@@ -44,7 +44,7 @@ class TmpfsDirectories:
         """
         return strict_path.is_mount(self.path(name)) and strict_path.exists(self.path(name) / _COMPLETE)
 
-    def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
+    def build(self, name: str, files: Sequence[FileInMemory]) -> None:
         """Mounts a new tmpfs for the task with the ID ``name``, in place of an existing directory, and writes the
         files to it, followed by a marker file that says that it is complete. After a failure it removes the
         directory and raises the error.
@@ -55,7 +55,8 @@ class TmpfsDirectories:
         folder = self.path(name)
         folder.mkdir(mode=0o700)
         try:
-            mount_tmpfs(folder, _mount_options(files), can_execute=can_execute)
+            # As in Docker, a file's mode alone decides whether it can be run.
+            mount_tmpfs(folder, _mount_options(files), can_execute=True)
             for file in files:
                 _write(folder, file)
             (folder / _COMPLETE).touch(mode=0o400)

@@ -1,4 +1,4 @@
-"""Packs into secrets a directory, or a file that one secret cannot hold: an empty, large or executable one. Pure.
+"""Packs a directory, or a file that is empty, large or executable, into secrets. Pure.
 
 The content is a tar archive, compressed with gzip and cut into parts, each of which is one secret. A task names
 the archive's mount path in ``HostOptions.secret_archives``, and refers to each part with a target below that path.

@@ -4,6 +4,7 @@ import errno
 import os
 import random
 import stat
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -67,13 +68,21 @@ def test_a_folder_for_secrets_is_in_memory_limited_in_size_and_has_the_right_own
     assert stat.S_IMODE(root.stat().st_mode) == 0o700
     (mount,) = mounts_below(root)
     assert mount.split(" - ")[1].startswith("tmpfs ")
-    for option in ("nosuid", "nodev", "noexec", "size="):
+    for option in ("nosuid", "nodev", "size="):
         assert option in mount
     limit_bytes = os.statvfs(folder).f_blocks * os.statvfs(folder).f_frsize
     assert 512_000 < limit_bytes < 1_000_000
     with pytest.raises(OSError, match="No space") as caught:
         (folder / "more").write_bytes(b"x" * limit_bytes)
     assert caught.value.errno == errno.ENOSPC
+
+
+def test_a_secret_can_be_run_only_if_its_mode_allows_it(root: Path) -> None:
+    folders, script = TmpfsDirectories(root), b"#!/bin/sh\necho ran\n"
+    folders.build("t1", [FileInMemory("run", 0, 0, 0o555, script), FileInMemory("read", 0, 0, 0o444, script)])
+    assert subprocess.check_output([folders.path("t1") / "run"]) == b"ran\n"
+    with pytest.raises(PermissionError):
+        subprocess.check_output([folders.path("t1") / "read"])
 
 
 def test_a_folder_for_secrets_is_built_again_unless_it_is_complete(root: Path) -> None:

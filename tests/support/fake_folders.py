@@ -27,7 +27,7 @@ class FakeFolders:
         """Returns whether the folder exists, as a fake folder is never incomplete."""
         return name in self.found
 
-    def build(self, name: str, files: Sequence[FileInMemory], *, can_execute: bool = False) -> None:
+    def build(self, name: str, files: Sequence[FileInMemory]) -> None:
         self.builds += 1
         if self.failure is not None:
             failure, self.failure = self.failure, None
