@@ -131,6 +131,9 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     created_s: float = 0.0
     started_s: float = 0.0
     has_tty: bool = False
+    #: The log driver and its collector's address, such as ``syslog tcp://logs:514``; empty if the driver keeps the
+    #: log on this host.
+    log_collector: str = ""
     #: The service that the container's label names, in pyswarm or in Docker Swarm.
     service_id: str = ""
     #: The engine's ID of the container's image. Only an inspection has it.

@@ -14,9 +14,12 @@ from pyswarm.agent.engine.hostconfig import has_net_admin
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.foreign import container_name
 from pyswarm.common.docker.labels import SERVICE_ID_LABEL
+from pyswarm.common.docker.log_drivers import LOCAL_LOG_DRIVERS
 from pyswarm.common.docker.ownership import task_of_container
 
 _NEVER = "0001-01-01T00:00:00Z"
+#: The endings of the log options that name a collector, such as ``syslog-address`` and ``splunk-url``.
+_COLLECTOR_OPTIONS = ("-address", "-url", "-endpoint")
 
 
 def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
@@ -56,9 +59,17 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         created_s=_seconds(shown.get("Created", _NEVER)),
         started_s=_seconds(state.get("StartedAt", _NEVER)),
         has_tty=bool(config.get("Tty")),
+        log_collector=_log_collector((shown.get("HostConfig") or {}).get("LogConfig") or {}),
         service_id=(config.get("Labels") or {}).get(SERVICE_ID_LABEL, ""),
         image_id=str(shown.get("Image", "")),
     )
+
+
+def _log_collector(log_config: Mapping[str, Any]) -> str:
+    driver, options = log_config.get("Type") or "", log_config.get("Config") or {}
+    if driver in LOCAL_LOG_DRIVERS:
+        return ""
+    return " ".join([driver, *(options[key] for key in sorted(options) if key.endswith(_COLLECTOR_OPTIONS))])
 
 
 def info_of_listed(container: DockerContainer) -> ContainerInfo:

@@ -39,6 +39,9 @@ MAX_LOG_BYTES = 1024 * 1024
 _TAILS = (100, 3000, 30_000)
 #: For how long the engine may hold up a container's removal by sending its log slowly.
 READ_TIMEOUT_S = 10.0
+#: For how long no log is requested whose collector was silent. To read a stopped container's log, the engine
+#: starts its log driver again, which waits for the collector. So each removal would take ``READ_TIMEOUT_S``.
+SILENT_COLLECTOR_S = 60.0
 #: How many logs are read at once, which bounds the memory when a large service is removed.
 _MAX_READS = 4
 #: A label can be far longer than the name of any stack.
@@ -62,6 +65,8 @@ class LogSaver:
         self._clock = clock
         self._tasks = tasks
         self._reading = asyncio.Semaphore(_MAX_READS)
+        #: Until when each silent log collector is avoided, in monotonic time.
+        self._silent_until_s: dict[str, float] = {}
         #: The tasks of Docker Swarm whose containers had ended when their logs were saved.
         self._ended_former_ids: set[str] = set()
 
@@ -77,7 +82,7 @@ class LogSaver:
                 task, status = known
                 # A task whose container could not start has an empty log, which users may ask for.
                 if container.started or status.state is TaskState.FAILED:
-                    await self._save(self._of_task(task, status))
+                    await self._save(self._of_task(task, status), container)
             elif container.task_id:
                 await self._save_unassigned(container, stack="")
         except (NoSuchContainer, LogsUnreadable):
@@ -148,21 +153,29 @@ class LogSaver:
                 tty=container.has_tty,
                 saved_s=self._clock.now(),
             )
-            await self._save(saved)
+            await self._save(saved, container)
 
-    async def _save(self, saved: SavedLog) -> None:
+    async def _save(self, saved: SavedLog, container: ContainerInfo) -> None:
+        # A running container's log is read without its collector.
+        collector = "" if container.running else container.log_collector
         async with self._reading:
-            frames, is_cut = await self._end_of(saved)
+            frames, is_cut = await self._end_of(saved, collector)
             last = deque(lines(frames), maxlen=1)
             last_line_s = float(epoch_text(last[0].time)) if last else saved.saved_s
             await self._store.add(
                 replace(saved, size_bytes=len(frames), last_line_s=last_line_s, is_cut=is_cut), frames
             )
 
-    async def _end_of(self, saved: SavedLog) -> tuple[bytes, bool]:
+    async def _end_of(self, saved: SavedLog, collector: str) -> tuple[bytes, bool]:
         """Returns the last frames of a container's log, up to ``MAX_LOG_BYTES``, and whether the log has earlier
-        frames. If the engine is too slow, or fails at an earlier line, the result has fewer frames.
+        frames. If the engine is too slow, or fails at an earlier line, the result has fewer frames. It has none
+        if ``collector``, the log collector on which the reading depends, has just been silent.
         """
+        now_s = self._clock.monotonic()
+        self._silent_until_s = {name: end_s for name, end_s in self._silent_until_s.items() if end_s > now_s}
+        if collector in self._silent_until_s:
+            log.warning("a log is not saved, because its collector does not answer", container=saved.container)
+            return b"", True
         frames = b""
         try:
             async with asyncio.timeout(READ_TIMEOUT_S):
@@ -172,6 +185,8 @@ class LogSaver:
                         return frames, is_full
         except TimeoutError:
             log.warning("the engine is too slow for the whole end of a log to be saved", container=saved.container)
+            if collector and not frames:
+                self._silent_until_s[collector] = self._clock.monotonic() + SILENT_COLLECTOR_S
         except (EngineUnavailable, LogsUnreadable, NoSuchContainer):
             raise
         except EngineError as exc:

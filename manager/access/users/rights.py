@@ -19,6 +19,7 @@ The module ``visibility`` decides what users see.
 from collections.abc import Iterator
 
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
+from pyswarm.common.docker.log_drivers import LOCAL_LOG_DRIVERS
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
@@ -68,9 +69,6 @@ _FREE_ULIMITS = {"memlock": 8 * 1024 * 1024, "nice": 0, "rtprio": 0}
 #: Permissions of the swarm's policy that an operator does not need to be granted. They give no access to the host
 #: or to other containers: they set shares of processors, memory or disk I/O, or take the network away.
 _HARMLESS = frozenset({"blkio", "cpu-shares", "cpuset", "memory-reservation", "network-none", "shm-size"})
-#: The log drivers that count as sending nothing over the network. The empty name stands for the engine's default
-#: driver, whichever that is.
-_LOCAL_LOGS = frozenset({"", "none", "json-file", "local", "journald"})
 
 
 def require_role(user: User, role: str, permission: str = "") -> None:
@@ -391,7 +389,7 @@ def _permissions_for_remote_access(spec: TaskSpec) -> dict[str, str]:
     A remote log driver or a remote volume connects from the host's own address, which other machines may trust.
     """
     driver = spec.log_driver
-    if driver is not None and driver.name not in _LOCAL_LOGS:
+    if driver is not None and driver.name not in LOCAL_LOG_DRIVERS:
         return {"network-host": f"the log driver {driver.name}"}
     for mount in spec.container_spec.mounts:
         volume = mount.volume_options.driver_config if mount.volume_options is not None else None

@@ -33,10 +33,10 @@ class Host:
         self.engine.before_removal = self.saver.before_removal
         self.given: list[str] = []
 
-    def ran(self, *texts: str) -> Task:
+    def ran(self, *texts: str, collector: str = "") -> Task:
         """Returns a task that has printed these lines and was shut down."""
         task = a_task("n1")
-        self.engine.add(task.container_name, task.id, "n1", started=True)
+        self.engine.add(task.container_name, task.id, "n1", started=True, log_collector=collector)
         self.tasks[task.id] = (task, TaskStatus(state=TaskState.SHUTDOWN))
         for text in texts:
             self.engine.say(task.container_name, text)
@@ -93,6 +93,39 @@ async def test_an_engine_that_sends_no_log_does_not_keep_the_container(
     assert task.container_name not in host.engine.found
     with pytest.raises(LogsUnreadable, match="only the end"):
         await host.read(task.id)
+
+
+async def test_a_silent_collector_delays_all_removals_by_one_timeout_and_costs_only_its_own_logs(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def remove(*tasks: Task) -> None:
+        await asyncio.gather(*(host.engine.remove(task.container_name) for task in tasks))
+
+    def logs(name: str, query: LogQuery) -> AsyncGenerator[bytes, None]:
+        asked.append(name)
+        return whole_logs(name, query)
+
+    asked: list[str] = []
+    whole_logs = host.engine.logs
+    monkeypatch.setattr(host.engine, "logs", logs)
+    with monkeypatch.context() as silence:
+        silence.setattr(saver, "READ_TIMEOUT_S", 0.01)
+        host.engine.blocked.add("logs")
+        await remove(host.ran("slow"))
+        await remove(*(host.ran("lost", collector="syslog a") for _ in range(40)))
+    assert len(asked) == 1 + 4, "four logs are read at once"
+    assert not host.engine.found
+
+    host.engine.release()
+    skipped, other, local = (host.ran("line", collector=name) for name in ("syslog a", "syslog b", ""))
+    await remove(skipped, other, local)
+    assert await host.read(other.id) == await host.read(local.id) == ["line"]
+    with pytest.raises(LogsUnreadable, match="only the end"):
+        await host.read(skipped.id)
+
+    await host.clock.advance(saver.SILENT_COLLECTOR_S)
+    await remove(later := host.ran("line", collector="syslog a"))
+    assert await host.read(later.id) == ["line"]
 
 
 async def test_the_lines_after_a_damaged_line_are_saved(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
