@@ -22,9 +22,10 @@ from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.starting import allow_many_open_files
 from pyswarm.common.types.failures import FailedObject
-from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
+from pyswarm.overlay.dns.handler import QueryHandler
 from pyswarm.overlay.dns.held_redirects import HeldRedirects
 from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.open_queries import OpenQueries
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.upstream import NewSocket, Upstream
 from pyswarm.overlay.errors import OverlayError
@@ -45,10 +46,6 @@ log = get_logger("dns")
 UNCONFIRMED_S = 10.0
 #: How long to wait for the engine's resolver. It is longer than the engine waits for a name server.
 _ENGINE_TIMEOUT_S = 5.0
-#: The limits on UDP queries in containers that wait for an answer, mostly from the engine's resolver: in all and
-#: for each container. The engine accepts 1,024 of a container. Slow queries for names outside the swarm have lower
-#: limits on the host's sockets, so they cannot use these up.
-_MAX_OPEN, _MAX_OPEN_EACH = 4096, 1024
 
 
 class _Container(msgspec.Struct):
@@ -106,7 +103,7 @@ class ContainerListeners:
         self._metrics = metrics
         self._clock = clock
         self._holder = None if holder_path is None else HeldRedirects(holder_path)
-        self._open_queries = OpenQueries(_MAX_OPEN, _MAX_OPEN_EACH)
+        self._open_queries = OpenQueries()
         self._containers: dict[str, _Container] = {}
         self._client_ids: dict[str, str] = {}  # by address
         self._listeners: dict[int, _Listener] = {}  # by inode; both threads add to it while they hold the lock

@@ -3,38 +3,25 @@
 import asyncio
 import socket
 import struct
-from collections import Counter
+from functools import partial
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted
-from pyswarm.common.runtime.connection_limit import ConnectionLimit
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
 from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
 from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.open_queries import MAX_OPEN, MAX_OPEN_EACH, OpenQueries
 from pyswarm.overlay.dns.resolver import TEST_LABELS, Resolver, response_to_probe
 from pyswarm.overlay.dns.upstream import Upstream
+from pyswarm.overlay.linux.receive_buffers import enlarge_receive_buffer
 
 log = get_logger("dns")
 
-MAX_OPEN = 512
-#: The default limit on unanswered UDP queries for each client, so that one container that asks without end leaves
-#: room for the others.
-MAX_OPEN_EACH = 64
-MAX_CONNECTIONS = 128
-MAX_CONNECTIONS_EACH = 16
 IDLE_S = 5.0
-
-
-class OpenQueries:
-    """The counts and limits of each client's unanswered UDP queries and of its TCP connections. Several handlers
-    may share one instance.
-    """
-
-    def __init__(self, limit: int = MAX_OPEN, limit_per_client: int = MAX_OPEN_EACH) -> None:
-        self.limit, self.limit_per_client = limit, limit_per_client
-        self.queries: Counter[str] = Counter()
-        self.connections = ConnectionLimit(MAX_CONNECTIONS, MAX_CONNECTIONS_EACH)
+#: The room for a burst of queries in the UDP socket. The kernel charges about 1 KiB for a small packet, so its
+#: default holds only some 250 queries.
+_RECEIVE_BUFFER_BYTES = MAX_OPEN * 1024
 
 
 class QueryHandler:
@@ -58,8 +45,7 @@ class QueryHandler:
         self._engine = engine
         self._addr = ""
         self._tasks = TaskGroupOwner("dns")
-        self._counts = counts
-        self._open, self._connections = counts.queries, counts.connections
+        self._open, self._connections = counts, counts.connections
         self._udp: asyncio.DatagramTransport | None = None
         self._tcp: asyncio.Server | None = None
 
@@ -67,12 +53,13 @@ class QueryHandler:
         """Starts answering on these sockets, and owns them from now on."""
         for listener in (udp, tcp):
             listener.setblocking(False)
+        enlarge_receive_buffer(udp, _RECEIVE_BUFFER_BYTES)
         self._addr = udp.getsockname()[0]
         # If this were cancelled half-way, uvloop would keep a socket open that `stop` knows nothing of.
         await uninterrupted(self._serve(udp, tcp))
 
     async def _serve(self, udp: socket.socket, tcp: socket.socket) -> None:
-        self._tcp = await asyncio.start_server(self._connected, sock=tcp)
+        self._tcp = await asyncio.start_server(self._connected, sock=tcp, backlog=MAX_OPEN_EACH)
         self._udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(
             lambda: _Datagrams(self), sock=udp
         )
@@ -97,16 +84,26 @@ class QueryHandler:
             return
         source = self.client_id or peer[0]
         reply = self._answer_now(query, source)
-        if reply is None and not self._has_capacity(source):
-            reply = messages.failure(query)
         if reply is not None:
             self._send(transport, reply, peer)
-        else:
-            self._open[source] += 1
-            task = self._tasks.spawn(self._answer_later(transport, query, source, peer), "query")
-            # A callback also runs if the task is cancelled before its first step. That matters, as the counts
-            # outlive this handler.
-            task.add_done_callback(lambda _task: _decrement(self._open, source))
+            return
+
+        def refuse() -> None:
+            self._metrics.refused.inc()
+            self._send(transport, messages.failure(query), peer)
+
+        def give_way() -> None:
+            if task.cancel():
+                refuse()
+
+        if not self._open.make_room(source):
+            refuse()
+            return
+        task = self._tasks.spawn(self._answer_later(transport, query, source, peer), "query")
+        self._open.add(source, task, give_way)
+        # A callback also runs if the task is cancelled before its first step. That matters, as the counts outlive
+        # this handler.
+        task.add_done_callback(partial(self._open.remove, source))
 
     async def _answer_later(
         self, transport: asyncio.DatagramTransport, query: DnsQuery, source: str, peer: tuple[str, int]
@@ -124,10 +121,16 @@ class QueryHandler:
         source = self.client_id or writer.get_extra_info("peername")[0]
         if self._connections.is_full(source):
             self._metrics.refused.inc()
-        if self._connections.admit(writer, source, writer.transport.abort):
-            # asyncio's task for this callback has no owner; this one ends with the server.
-            task = self._tasks.spawn(self._serve_connection(reader, writer, source), "connection")
-            task.add_done_callback(lambda _task: self._connections.release(writer))
+        # asyncio's task for this callback has no owner; this one ends with the server.
+        task = self._tasks.spawn(self._serve_connection(reader, writer, source), "connection")
+
+        def close() -> None:
+            writer.transport.abort()
+            task.cancel()
+
+        # No connection is marked as busy, or those that wait for a silent name server would keep all others out.
+        self._connections.admit(writer, source, close)
+        task.add_done_callback(lambda _task: self._connections.release(writer))
 
     async def _serve_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str
@@ -140,9 +143,8 @@ class QueryHandler:
                 async with asyncio.timeout(IDLE_S):
                     (size,) = struct.unpack("!H", await reader.readexactly(2))
                     packet = await reader.readexactly(size)
-                self._connections.set_busy(writer)
+                self._connections.set_idle(writer)  # it is now the client's last connection to make room
                 reply = await self._answer(packet, source)
-                self._connections.set_idle(writer)
                 if reply is None:
                     return
                 self._metrics.answers.labels(messages.rcode_name(reply)).inc()
@@ -183,15 +185,6 @@ class QueryHandler:
             self._metrics.malformed.inc()
         return query
 
-    def _has_capacity(self, source: str) -> bool:
-        """Returns whether ``source`` may have one more unanswered query. If not, counts a refusal in the
-        metrics.
-        """
-        if self._open.total() < self._counts.limit and self._open[source] < self._counts.limit_per_client:
-            return True
-        self._metrics.refused.inc()
-        return False
-
 
 class _Datagrams(asyncio.DatagramProtocol):
     def __init__(self, server: QueryHandler) -> None:
@@ -208,9 +201,3 @@ class _Datagrams(asyncio.DatagramProtocol):
             self._server.datagram(self._transport, data, addr)
         except Exception as exc:  # noqa: BLE001 - the socket must go on for the next query
             FAILURES.report("dns.packet", exc)
-
-
-def _decrement(counts: Counter[str], key: str) -> None:
-    counts[key] -= 1
-    if counts[key] <= 0:
-        del counts[key]

@@ -5,8 +5,9 @@ answer.
 import asyncio
 from pathlib import Path
 
-from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
+from pyswarm.overlay.dns.handler import QueryHandler
 from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.open_queries import OpenQueries
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.sockets import ResolverSockets, take_sockets
 

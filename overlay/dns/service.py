@@ -2,6 +2,7 @@
 again if it is removed, and a port that is taken is tried again until it is free.
 """
 
+import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import PORT, ResolvConf, Upstream
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.linux.descriptors import with_high_descriptor
 from pyswarm.overlay.loops.part import OverlayPart
 from pyswarm.overlay.types.network import RESOLVER_ADDR, LocalNetwork
 
@@ -32,6 +34,11 @@ RETRY_S = 5.0
 NEWER_STATE_WAIT_S = 3.0
 _LISTENING = "overlay.dns-listener"
 _CONTAINERS_HOLDER = "dns.sock"
+
+
+async def _high_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+    """Returns a socket for a forwarded query. A burst of queries would take all low descriptors otherwise."""
+    return with_high_descriptor(socket.socket(family, kind))
 
 
 class NameService(OverlayPart):
@@ -66,7 +73,8 @@ class NameService(OverlayPart):
         self._saved = saved
         given = [(server, PORT) for server in upstream_dns]
         servers = (lambda: given) if given else ResolvConf(resolv_conf, RESOLVER_ADDR)
-        self._resolver = Resolver(Upstream(servers), metrics, own_addr=RESOLVER_ADDR, attached=attached)
+        upstream = Upstream(servers, new_socket=_high_socket)
+        self._resolver = Resolver(upstream, metrics, own_addr=RESOLVER_ADDR, attached=attached)
         holder_path = None if holder_socket is None else holder_socket.with_name(_CONTAINERS_HOLDER)
         self._containers = ContainerListeners(self._resolver, metrics, clock, holder_path)
         self._server = DnsServer(self._resolver, metrics, RESOLVER_ADDR, RESOLVER_SOCKET_PORT, holder_socket)

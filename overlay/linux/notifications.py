@@ -12,6 +12,7 @@ from pyswarm.common.runtime.failures import Containment
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import nsid
+from pyswarm.overlay.linux.receive_buffers import enlarge_receive_buffer
 
 log = get_logger("overlay")
 
@@ -19,18 +20,9 @@ _READS_AT_ONCE = 64
 #: The pause after the socket was read empty. An engine that starts a container causes more than a hundred
 #: notifications, one by one, and the pause lets them be read together.
 _REST_S = 0.05
+#: The receive buffer holds the notifications caused by a change of thousands of entries. If some are lost, that
+#: only costs another reconciliation.
 _RECEIVE_BUFFER_BYTES = 8 << 20
-_SO_RCVBUFFORCE = 33  # beyond the host's limit for ordinary sockets
-
-
-def _enlarge(sock: socket.socket) -> None:
-    """Enlarges a socket's receive buffer, so that it holds the notifications caused by a change of thousands of
-    entries. If some are lost, that only costs another reconciliation.
-    """
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
-    except PermissionError:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
 
 
 class KernelNotifications:
@@ -56,7 +48,7 @@ class KernelNotifications:
         kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
         try:
             sock = socket.socket(socket.AF_NETLINK, kind, self._protocol)
-            _enlarge(sock)
+            enlarge_receive_buffer(sock, _RECEIVE_BUFFER_BYTES)
             self._subscribe(sock)
         except OSError as exc:
             raise OverlayError(f"cannot watch this host's {self._subject}: {exc.strerror}") from exc

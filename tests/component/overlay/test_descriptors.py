@@ -14,8 +14,9 @@ import uvloop
 from prometheus_client import CollectorRegistry
 from support.descriptors import open_descriptors
 
-from pyswarm.overlay.dns.handler import OpenQueries, QueryHandler
+from pyswarm.overlay.dns.handler import QueryHandler
 from pyswarm.overlay.dns.metrics import DnsMetrics
+from pyswarm.overlay.dns.open_queries import OpenQueries
 from pyswarm.overlay.dns.resolver import Resolver
 from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.ipv6 import process

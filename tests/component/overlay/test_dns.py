@@ -17,9 +17,8 @@ from dnslib import RR, A, DNSRecord
 from prometheus_client import CollectorRegistry
 from support.bad_objects import failing_objects, plant_bug
 
-from pyswarm.overlay.dns import messages, redirect_holder
+from pyswarm.overlay.dns import messages, open_queries, redirect_holder
 from pyswarm.overlay.dns.answers import ClusterNames
-from pyswarm.overlay.dns.handler import MAX_OPEN_EACH
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.resolver import HOLD_S, Resolver
 from pyswarm.overlay.dns.server import DnsServer
@@ -313,12 +312,16 @@ async def test_before_the_first_state_a_name_of_the_cluster_gets_a_temporary_err
         await fresh.server.stop()
 
 
-async def test_a_container_with_too_many_questions_does_not_block_others(bench: Bench) -> None:
+@pytest.mark.parametrize(("limit", "most"), [("MAX_OPEN_EACH", 30), ("MAX_OPEN", 40)])
+async def test_a_container_with_too_many_questions_does_not_block_others(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, limit: str, most: int
+) -> None:
+    monkeypatch.setattr(open_queries, limit, most)
     bench.host.silent = True
     bench.upstream.timeout_s = 60.0
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind((CLIENT, 0))
-        for _ in range(MAX_OPEN_EACH + 20):
+        for _ in range(most + 20):
             sock.sendto(DNSRecord.question("example.com").pack(), (ADDR, bench.server.port))
     await bench.until("refused_total", 20)
     assert len(addrs(await bench.ask("web"))) == 2

@@ -7,10 +7,12 @@ import struct
 import tracemalloc
 from collections.abc import Iterator
 
+import pytest
 from component.overlay.test_dns import ADDR, CLIENT, STRANGER, Bench, addrs, bench
 from dnslib import EDNS0, DNSRecord
 
-from pyswarm.overlay.dns.handler import MAX_CONNECTIONS_EACH, MAX_OPEN
+from pyswarm.overlay.dns import open_queries
+from pyswarm.overlay.dns.open_queries import MAX_OPEN_EACH
 
 __all__ = ["bench"]
 
@@ -77,7 +79,7 @@ async def test_the_resolver_still_answers_after_thousands_of_malformed_questions
                 for packet in mutants(rng, ROUND):
                     sock.sendto(packet, (ADDR, bench.server.port))
                 assert len(addrs(await bench.ask("web"))) == 2, f"after {first + ROUND} packets of seed 53"
-                assert len(asyncio.all_tasks()) < tasks + MAX_OPEN
+                assert len(asyncio.all_tasks()) < tasks + MAX_OPEN_EACH
         await quiet(tasks)
         assert tracemalloc.get_traced_memory()[0] - before < GROWTH_BYTES
     finally:
@@ -101,14 +103,26 @@ async def test_a_wrong_length_over_tcp_affects_only_that_connection(bench: Bench
     await still_answers(bench)
 
 
-async def test_a_client_with_idle_connections_does_not_block_others(bench: Bench) -> None:
+@pytest.fixture
+def few_connections(monkeypatch: pytest.MonkeyPatch) -> int:
+    monkeypatch.setattr(open_queries, "MAX_OPEN", 16)
+    return open_queries.MAX_OPEN
+
+
+@pytest.mark.parametrize("is_idle", [True, False])
+async def test_a_client_with_many_connections_does_not_block_others(
+    few_connections: int, bench: Bench, is_idle: bool
+) -> None:
     bench.resolver.set_client("second", [STRANGER], ["n1"])
+    bench.host.silent = True
+    bench.upstream.timeout_s = 60.0
+    query = DNSRecord.question("example.com").pack()
     held = []
-    for _ in range(MAX_CONNECTIONS_EACH * 2):
+    for _ in range(few_connections * 2):
         _, writer = await asyncio.open_connection(ADDR, bench.server.port, local_addr=(CLIENT, 0))
-        writer.write(b"\0")  # half a length, and nothing after it
+        writer.write(b"\0" if is_idle else struct.pack("!H", len(query)) + query)
         held.append(writer)
-    await bench.until("refused_total", MAX_CONNECTIONS_EACH)
+    await bench.until("refused_total", few_connections)
     assert len(addrs((await bench.ask_tcp("web", source=STRANGER))[0])) == 2
     assert len(addrs(await bench.ask("web"))) == 2
     for writer in held:
