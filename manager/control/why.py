@@ -24,8 +24,8 @@ from pyswarm.manager.monitoring.status.own_failures import failure_notes
 from pyswarm.manager.monitoring.status.services import failure_problem
 from pyswarm.manager.monitoring.status.synchronous import service_notes
 from pyswarm.manager.tasks.orchestrator.why import last_failures, why_service, why_slot
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import waits, why_task
 from pyswarm.manager.volume_data.recovery.loss_wording import service_advice, visible_part
 from pyswarm.proto.control import calls

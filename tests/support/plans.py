@@ -32,7 +32,8 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.tasks.orchestrator.actions import ChangeTask, CreateTask, Plan, SetUpdateStatus
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import TaskPlacement, plan_placements
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 NOW_S = 1_700_000_000.0
 replace = msgspec.structs.replace

@@ -47,10 +47,12 @@ def _has_run(task: Task) -> bool:
 
 def home_of(view: View, task: Task) -> str:
     """Returns the ID of the node on which a new task finds the unnamed data of its replica, or an empty string."""
-    service = view.services.get(task.service_id)
+    in_slot = view.tasks.by_slot(task.service_id, task.slot) if task.slot else ()
+    # A replica's first task has no data to find, and the scheduler asks for many such tasks at once.
+    service = view.services.get(task.service_id) if len(in_slot) > 1 else None
     if service is None or not task_keeps_unnamed_data(task) or not follows(service.spec.pyswarm):
         return ""
-    last = last_with_data(service, view.tasks.by_slot(service.id, task.slot))
+    last = last_with_data(service, in_slot)
     return last.node_id if last is not None else ""
 
 

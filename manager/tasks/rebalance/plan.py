@@ -18,8 +18,8 @@ from pyswarm.common.types import Task
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import generic_of
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.spread import levels_of, value_of
 
 #: How many tasks more the source must have than the target. With a smaller difference, a move would only swap the

@@ -288,7 +288,7 @@ class ClusterLoad:
         if load is None:
             return
         successor, _ = self._successors.get(task.id, (None, ""))
-        if successor is not None and not any(each.spec.placement.max_replicas for each in (task, successor)):
+        if successor is not None and not any(own.spec.placement.max_replicas for own in (task, successor)):
             # Like a task that is stopping, a task with a successor keeps its resources but does not count in the
             # spread. It does count for a maximum per node, because it stays if its successor fails.
             task = replace(task, desired_state=TaskState.SHUTDOWN)

@@ -29,21 +29,18 @@
 """
 
 import itertools
-from collections.abc import Callable, Container, Iterable, Iterator
-from contextlib import ExitStack, nullcontext
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import nullcontext
 
 import msgspec
 
 from pyswarm.common.causes import Caused, DecisionCause, TaskCause, caused
 from pyswarm.common.nodes.engine_support import lacks_memory_cgroup
-from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
-from pyswarm.common.types.cluster import Policy
+from pyswarm.common.types import Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.node import GenericResource
 from pyswarm.common.types.task import MADE_BY_UPDATE
 from pyswarm.manager.consensus.state.containment import Contain, no_containment, owner_of
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
-from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
-from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.scheduler.choose import Chooser, IndexChooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.filters import (
     NodeFilters,
@@ -53,13 +50,12 @@ from pyswarm.manager.tasks.scheduler.filters import (
     explain_all,
     no_suitable_node,
 )
-from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters, ignores_memory_limits
-from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
-from pyswarm.manager.tasks.scheduler.index import NodeIndex
-from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
-from pyswarm.manager.tasks.scheduler.owners import Owners
-from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements, on_networks, requirements_of
+from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
+from pyswarm.manager.tasks.scheduler.homes import fits_after_stops
+from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
+from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 from pyswarm.manager.tasks.scheduler.routes import may_still_have_networks
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.spread import levels_of
 
 _HAS_DATA = "the data of its volumes is on this node"
@@ -68,118 +64,6 @@ _HAS_PORTS = "clients expect its ports on this node"
 #: The batches of equal tasks, by what the tasks have in common apart from their spec. The key begins with whether
 #: their volumes let them go to any node.
 _Kinds = dict[tuple[bool, tuple[object, ...]], list[list[Task]]]
-
-
-class SchedulerSnapshot:
-    """The scheduler's view of the cluster: the nodes with their tasks and reserved resources, the volumes, the
-    groups, and the swarm's policy.
-
-    Planning adds each task that it places to the snapshot, so that the next decision takes that task into account.
-    """
-
-    def __init__(
-        self,
-        cluster: ClusterLoad,
-        policy: Policy = Policy(),  # noqa: B008 - immutable
-        volumes: VolumeIndex | None = None,
-        visible: Container[str] | None = None,
-        networks: Iterable[Network] = (),
-    ) -> None:
-        self.cluster = cluster
-        self.volumes = volumes if volumes is not None else VolumeIndex()
-        self.policy = policy
-        self.index = NodeIndex(cluster, policy)
-        #: The ids of the tasks that an explanation may name; None for all.
-        self.visible = visible
-        self.networks = {network.id: network for network in networks}
-        self.groups = GroupNodes()
-        #: The paths on which no task may start, each with its node.
-        self.outdated: set[tuple[str, str]] = set()
-        #: Finds the tasks that sidecars join. It is None in plans that are not carried out, where a sidecar
-        #: follows its group like any other task.
-        self.owners: Owners | None = None
-        #: Returns the ID of the node that has the unnamed data of a task's replica, or an empty string.
-        self.home_of: Callable[[Task], str] = lambda _task: ""
-        #: Returns whether a task starts without its replica's unnamed data even on that node.
-        self.gives_up_data: Callable[[Task], bool] = lambda _task: False
-
-    def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """Returns the IDs of the nodes to which the task is restricted by the data of its volumes, or else by its
-        port host or its group.
-
-        Returns an empty set if no node qualifies, and None if there is no such restriction.
-        """
-        nodes = self.volumes.nodes_for(task)
-        return self.groups.nodes_for(task) if nodes is None else nodes
-
-    def data_reason(self, task: Task) -> str:
-        """Returns a text that says which volumes or ports tie the task to a node, or an empty string if none
-        do.
-        """
-        find, group = self.cluster.find, self.groups.group_of(task)
-        if own := self.volumes.reason(task, find, self._fitting_nodes(task) if group is None else ()):
-            return own
-        if (node := self.groups.port_host(task)) is not None:
-            reason = f"it stays on {node.description.hostname} for ports that answer only there"
-            return f"{reason}, and that node is {why_closed(node)}" if why_closed(node) else reason
-        if group is None or not group.volumes:
-            return ""
-        return self.groups.reason(task, find) + self.volumes.remedy(group.volumes, find)
-
-    def _fitting_nodes(self, task: Task) -> Iterator[str]:
-        """Yields the IDs of the nodes that could run the task if its data did not tie it to a node."""
-        filters = NodeFilters(self.requirements_of(task), self.policy)
-        for node_id, load in sorted(self.cluster.loads.items()):
-            if filters.failed(load) is None:
-                yield node_id
-
-    def filters_for(self, group: Group) -> GroupFilters:
-        """Returns the filters that a node must pass in order to run all tasks of a group."""
-        return GroupFilters(group, self.cluster, self.policy, self.requirements_of)
-
-    def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
-        """Returns the task's requirements for a node, including those that depend on the state of the cluster.
-
-        These follow from overlay networks, host paths that hold outdated data on some nodes, and volumes with a
-        size. ``data_nodes`` restricts the task to these nodes.
-        """
-        found = requirements_of(task, data_nodes)
-        found = on_networks(found, task, self.networks, self.cluster.routes.overlap)
-        if task.paths and self.outdated:
-            mounted = {volume.name for volume in named_volumes(task)}
-            node_ids = frozenset(node_id for path, node_id in self.outdated if path in mounted)
-            found = msgspec.structs.replace(found, outdated_nodes=node_ids)
-        if new_volumes := self.volumes.to_create(task):
-            found = msgspec.structs.replace(found, new_volumes=new_volumes)
-        return found
-
-    def use_policy(self, policy: Policy) -> bool:
-        """Sets the swarm's policy. Returns whether it changed, in which case the cached rankings of nodes are
-        dropped.
-        """
-        if policy == self.policy:
-            return False
-        self.policy = policy
-        self.index = NodeIndex(self.cluster, policy)
-        return True
-
-    def place(self, task: Task, node_id: str, claimed: tuple[GenericResource, ...] = ()) -> None:
-        """Records in the snapshot that a task is about to be assigned to a node, with its volumes and generic
-        resources.
-        """
-        if volumes := self.volumes.to_create(task):
-            task = msgspec.structs.replace(task, volumes=volumes)
-        self.cluster.place(task, node_id, claimed)
-        self.volumes.place(task, node_id)
-        if self.owners is not None:
-            self.owners.placed[task.id] = node_id
-
-    def unplace(self, task: Task, node_id: str) -> None:
-        """Takes a task off a node in the snapshot, with its volumes and resources, because its assignment to that
-        node could not be stored.
-        """
-        self.cluster.unplace(task.id, node_id)
-        self.volumes.unplace(task, node_id)
 
 
 class TaskPlacement(msgspec.Struct, frozen=True):
@@ -230,6 +114,7 @@ def plan_placements(
     between two results, and the caller can give way to the event loop however many tasks cannot be placed.
     """
     kinds: _Kinds = {}
+    homes: dict[str, NodeLoad] = {}
     in_order = sorted(waiting, key=lambda task: not has_precedence(task))
     for owner, of_owner in itertools.groupby(in_order, owner_of):
         with contain(owner):
@@ -237,7 +122,9 @@ def plan_placements(
                 if task.node_id and not task.spec.pyswarm.network_service:
                     yield _confirm(task, snapshot)
                 else:
-                    _add_to_batch(task, kinds, snapshot, now_s)
+                    if (home := snapshot.find_home(task)) is not None:
+                        homes[task.id] = home
+                    _add_to_batch(task, home, kinds, snapshot)
                     yield None
     batches = []
     for (is_free, _), lists in kinds.items():
@@ -249,10 +136,10 @@ def plan_placements(
                 batches.append(((_batch_order(tasks[0], snapshot), is_free, is_job), tasks))
     for _, tasks in sorted(batches, key=lambda batch: batch[0]):
         with contain(owner_of(tasks[0])):
-            yield from _place_alike(tasks, snapshot, now_s)
+            yield from _place_alike(tasks, homes, snapshot, now_s)
 
 
-def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot, now_s: float) -> None:
+def _add_to_batch(task: Task, home: NodeLoad | None, kinds: _Kinds, snapshot: SchedulerSnapshot) -> None:
     """Adds a task to the batch of the tasks that have the same requirements, or begins a new batch."""
     # A task without a service is a batch by itself.
     owner = task.service_id or task.id
@@ -261,8 +148,7 @@ def _add_to_batch(task: Task, kinds: _Kinds, snapshot: SchedulerSnapshot, now_s:
     volumes = snapshot.volumes.to_create(task)
     kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, volumes, has_precedence(task))
     # A replica that has to leave its home counts as free, so that it takes no room from a replica that can stay.
-    home = _usable_home(task, snapshot, now_s)
-    can_stay = home is not None and _fits_after_stops(task, home, snapshot.requirements_of(task), snapshot)
+    can_stay = home is not None and fits_after_stops(task, home, snapshot)
     is_free = snapshot.volumes.nodes_for(task) is None and not can_stay
     lists = kinds.setdefault((is_free, kind), [])
     alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
@@ -305,9 +191,11 @@ def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     return _last_resort(task, snapshot) or _unplaced(task, explain({failed: 1} if failed is not None else {}))
 
 
-def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
+def _place_alike(
+    tasks: list[Task], homes: Mapping[str, NodeLoad], snapshot: SchedulerSnapshot, now_s: float
+) -> Iterator[TaskPlacement | None]:
     """Yields the scheduler's decision (a node or an error) for each task in a batch of tasks with the same spec,
-    or None for a task for which nothing has to be stored.
+    or None for a task for which nothing has to be stored. ``homes`` has the replicas' homes by task ID.
     """
     requirements = snapshot.requirements_of(tasks[0])
     #: The choosers, by whether they take only nodes with the memory cgroup.
@@ -333,7 +221,7 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             yield _follow_data(task, snapshot.requirements_of(task, nodes), snapshot, why)
             continue
         if (group := snapshot.groups.group_of(task)) is not None:
-            yield _place_first_of_group(task, group, snapshot, now_s)
+            yield _place_first_of_group(task, group, homes.get(task.id), snapshot, now_s)
             continue
         # A plugin may attach a volume to one node at a time, and engines mount it when they create a container.
         if requirements.volume_drivers and (placement := _place_on_predecessor(task, snapshot)):
@@ -350,11 +238,12 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
                 yield _assign(task, load, snapshot, requirements, why)
                 continue
             unfit |= kept
-        if (home := _usable_home(task, snapshot, now_s)) is not None:
+        if (home := homes.get(task.id)) is not None:
             if placement := _place_at_home(task, home, requirements, snapshot):
                 yield placement
                 continue
-            if _fits_after_stops(task, home, requirements, snapshot):
+            # Other tasks may have taken the room since the batches were formed.
+            if fits_after_stops(task, home, snapshot):
                 yield with_error(task, "its former task has yet to stop on the node that has its data")
                 continue
         if requirements.engine.uses_memory_cgroup and (
@@ -370,19 +259,6 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
         yield _last_resort(task, snapshot) or _unplaced(task, err)
 
 
-def _usable_home(task: Task, snapshot: SchedulerSnapshot, now_s: float) -> NodeLoad | None:
-    """Returns the node with the unnamed data of the task's replica, or None. Crashes count against that node
-    only if the task would start there without its data anyway.
-    """
-    home = snapshot.cluster.loads.get(snapshot.home_of(task))
-    if home is None or not task.past_failures:
-        return home
-    last = task.past_failures[0].status
-    has_not_run = last.state is TaskState.REJECTED or TaskCause.START_FAILED in last.causes
-    is_avoided = home.id in snapshot.cluster.failures.avoided(task, now_s)
-    return None if is_avoided and (has_not_run or snapshot.gives_up_data(task)) else home
-
-
 def _place_at_home(
     task: Task, home: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot
 ) -> TaskPlacement | None:
@@ -395,22 +271,8 @@ def _place_at_home(
     return _place_on_predecessor(task, snapshot) if predecessor and predecessor.node_id == home.id else None
 
 
-def _fits_after_stops(
-    task: Task, home: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot
-) -> bool:
-    """Returns whether a task fits on the node ``home`` once the tasks of its slot that are stopping there have
-    ended. A task that hangs does not count.
-    """
-    with ExitStack() as stack:
-        for other in home.placed.values():
-            is_of_slot = (other.service_id, other.slot) == (task.service_id, task.slot)
-            if is_of_slot and not other.is_wanted and not other.status.is_stuck:
-                stack.enter_context(snapshot.cluster.without(other))
-        return NodeFilters(requirements, snapshot.policy).failed(home) is None
-
-
 def _place_first_of_group(
-    task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float
+    task: Task, group: Group, home: NodeLoad | None, snapshot: SchedulerSnapshot, now_s: float
 ) -> TaskPlacement | None:
     """Chooses a node that can run the task's whole group, and places the task there as the group's first.
 
@@ -420,7 +282,6 @@ def _place_first_of_group(
     def best_first() -> Iterator[NodeLoad]:
         avoided = snapshot.cluster.failures.avoided(task, now_s)
         loads, present = snapshot.cluster.loads.values(), snapshot.groups.proxy_nodes(group, snapshot.cluster)
-        home = _usable_home(task, snapshot, now_s)
         yield from sorted(
             loads,
             key=lambda load: (

@@ -26,19 +26,19 @@ from pyswarm.manager.resources.volume_records.copies import remedies
 from pyswarm.manager.resources.volume_records.outdated import outdated_paths
 from pyswarm.manager.resources.volume_records.start_gate import StartGate
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
-from pyswarm.manager.resources.volume_records.unnamed_volumes import gives_up_data, home_of
 from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import group_nodes_in
+from pyswarm.manager.tasks.scheduler.homes import usable_home
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
 from pyswarm.manager.tasks.scheduler.plan import (
-    SchedulerSnapshot,
     TaskPlacement,
     has_precedence,
     is_waiting,
     plan_placements,
     with_error,
 )
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 #: How long the scheduler waits for further changes before it plans, because tasks that are placed together are
 #: spread better.
@@ -200,8 +200,7 @@ class Scheduler(StoreLoop):
         self._snapshot.groups = group_nodes_in(self.store.view)
         self._snapshot.outdated = outdated_paths(self.store.view)
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
-        self._snapshot.home_of = partial(home_of, self.store.view)
-        self._snapshot.gives_up_data = partial(gives_up_data, self.store.view)
+        self._snapshot.find_home = partial(usable_home, self.store.view, self._snapshot.cluster, self.clock.now())
         waiting, batch = self._split_blocked()
         self._awaited_owners = {task.spec.pyswarm.network_service for task in waiting} - {""}
         for placement in plan_placements(waiting, self._snapshot, self.clock.now(), self.retries.contain):

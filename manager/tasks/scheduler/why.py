@@ -46,8 +46,9 @@ from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.group_nodes import name_for, why_incomplete, why_no_node
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, is_waiting
+from pyswarm.manager.tasks.scheduler.plan import is_waiting
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements, host_ports
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 #: How many nodes, values or holders are named at most.
 MAX_NAMED = 5

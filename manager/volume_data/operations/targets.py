@@ -23,8 +23,9 @@ from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits, wanted_tasks
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import TaskPlacement, plan_placements
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import require_reported, running_on
 

@@ -16,7 +16,7 @@ from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.resources.volume_records import VolumeIndex, note_created
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
 
 SETTLE_S = 2.0

@@ -30,7 +30,7 @@ from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, a
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import choose_transport
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
 
 VXLAN, ROUTED, ENCRYPTED = NetworkTransport.VXLAN, NetworkTransport.ROUTED, NetworkTransport.ENCRYPTED

@@ -24,7 +24,7 @@ from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.service import PlacementPreference, SpreadOver
 from pyswarm.manager.tasks.rebalance.plan import plan_moves
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 ZONES = {"n0": "a", "n1": "a", "n2": "b", "n3": "c"}
 MEMORY_BYTES = 3

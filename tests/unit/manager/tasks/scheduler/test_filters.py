@@ -35,7 +35,7 @@ from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import DiscreteGenericResource, NamedGenericResource
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 
 def node(name: str, **spec: Any) -> Node:

@@ -32,8 +32,8 @@ from pyswarm.manager.tasks.scheduler import index
 from pyswarm.manager.tasks.scheduler.choose import IndexChooser
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 pytestmark = pytest.mark.slow
 

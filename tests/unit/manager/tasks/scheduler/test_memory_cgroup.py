@@ -21,7 +21,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.service import SpreadOver
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 LIMITED = TaskSpec(
     resources=ResourceRequirements(

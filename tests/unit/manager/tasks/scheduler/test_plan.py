@@ -32,7 +32,8 @@ from pyswarm.common.types.service import SpreadOver
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.choose import Chooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, is_waiting, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import is_waiting, plan_placements
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
 NOW_S = 1_700_000_000.0
 PLAIN = TaskSpec()

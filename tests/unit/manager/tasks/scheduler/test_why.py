@@ -32,7 +32,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
+from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import waits, why_task
 
 GIB = 1 << 30
