@@ -15,6 +15,7 @@ from aiohttp.http_exceptions import LineTooLong
 
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.versions import API, choose_api
+from pyswarm.common.docker.registry_refusals import is_registry_outage
 from pyswarm.common.runtime.limited_client_response import LimitedClientResponse
 from pyswarm.common.text import one_line
 
@@ -163,9 +164,14 @@ def _engine_error(exc: DockerError, url: str) -> EngineError:
     """Returns the EngineError that corresponds to an error of aiodocker."""
     if exc.status == _NOT_CONNECTED:
         return cannot_connect(url)
-    if exc.status == 503 or "shutting down" in exc.message.lower():
-        return EngineUnavailable(f"the engine cannot serve now: {exc.message}")
-    return EngineRefusal(error_text(exc.message), exc.status)
+    return error_of_reply(exc.status, error_text(exc.message))
+
+
+def error_of_reply(status: int, text: str) -> EngineError:
+    """Returns the error for the engine's reply with this HTTP status and error text."""
+    if (status == 503 and not is_registry_outage(text)) or "shutting down" in text.lower():
+        return EngineUnavailable(f"the engine cannot serve now: {text}")
+    return EngineRefusal(text, status)
 
 
 def cannot_connect(url: str) -> EngineUnavailable:

@@ -190,11 +190,11 @@ class DockerEngine:
         try:
             found = await self._ask_registry(tag, auth, LOOKUP_TIMEOUT_S)
         except EngineRefusal as exc:
-            is_limited = refusal_in(str(exc)) is RegistryRefusal.RATE_LIMIT
+            refusal = refusal_in(str(exc), exc.status)
             return TagLookup(
                 error=str(exc),
-                is_rate_limited=is_limited or exc.status == HTTPStatus.TOO_MANY_REQUESTS,
-                is_refused=_denies_access(exc),
+                is_rate_limited=refusal is RegistryRefusal.RATE_LIMIT,
+                is_refused=refusal is RegistryRefusal.ACCESS,
             )
         return TagLookup(digest=found["Descriptor"]["digest"])
 
@@ -207,7 +207,7 @@ class DockerEngine:
         try:
             return await self._distribution(image, auth.value, timeout_s)
         except EngineRefusal as exc:
-            if not auth.fallback or not _denies_access(exc):
+            if not auth.fallback or refusal_in(str(exc), exc.status) is not RegistryRefusal.ACCESS:
                 raise
         left_s = None if timeout_s is None else max(1, int(timeout_s - (loop.time() - began_s)))
         return await self._distribution(image, auth.fallback, left_s)
@@ -637,12 +637,6 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     if action == ignored_action:
         return None
     return EngineEvent(task_id, action, str(actor.get("ID", "")))
-
-
-def _denies_access(exc: EngineRefusal) -> bool:
-    """Returns whether the error of a lookup says that the registry has refused the credentials."""
-    has_status = exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
-    return has_status or refusal_in(str(exc)) is RegistryRefusal.ACCESS
 
 
 def _container_error(exc: EngineError, name: str) -> EngineError:

@@ -7,9 +7,6 @@ from pyswarm.common.docker.registry_refusals import RegistryRefusal, refusal_in
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.types.image import INCOMPLETE_REMEDY
 
-#: The words with which engines and registries refuse a pull that lacks credentials.
-_SIGNS_OF_NO_ACCESS = ("pull access denied", "unauthorized", "no basic auth credentials")
-
 
 class EngineError(PyswarmError):
     """An operation on the engine, or the preparation of a container on this host, has failed. The error counts as
@@ -30,19 +27,18 @@ class EngineUnavailable(EngineError):
 
 class NoSuchImage(EngineError):
     """An image could not be pulled, or is missing on this host. The message is Docker's, followed by ``reason``,
-    if given, which says why the image could not be got.
+    if given, which says why the image could not be got. ``engine_status`` is the HTTP status with which the engine
+    has refused the pull, or 0.
     """
 
     http_status: ClassVar[int] = 404
 
-    def __init__(self, image: str, reason: str = "") -> None:
+    def __init__(self, image: str, reason: str = "", engine_status: int = 0) -> None:
         super().__init__(f"No such image: {image}: {reason}" if reason else f"No such image: {image}")
         self.reason = reason
+        self.engine_status = engine_status
         self.because(ErrorCause.NO_IMAGE)
-        if (
-            any(sign in reason.lower() for sign in _SIGNS_OF_NO_ACCESS)
-            or refusal_in(reason) is RegistryRefusal.ACCESS
-        ):
+        if refusal_in(reason, engine_status) is RegistryRefusal.ACCESS:
             self.because(ErrorCause.NO_ACCESS)
 
 

@@ -12,9 +12,9 @@ from weakref import WeakValueDictionary
 
 import aiohttp
 
-from pyswarm.agent.engine.client import EngineClient, EngineRefusal, cannot_connect, error_text
+from pyswarm.agent.engine.client import EngineClient, EngineRefusal, cannot_connect, error_of_reply, error_text
 from pyswarm.agent.engine.endpoints import exposed_tcp_ports
-from pyswarm.agent.engine.errors import EngineUnavailable, NoSuchImage, PullQueued
+from pyswarm.agent.engine.errors import NoSuchImage, PullQueued
 from pyswarm.agent.engine.imagestore import Otherwise
 from pyswarm.agent.engine.localimages import MAX_REMEMBERED_IMAGES, LocalImages
 from pyswarm.agent.engine.pull_limits import PullLimits
@@ -143,7 +143,7 @@ class EngineImages:
                         raise NoSuchImage(image, error_text(reason))
                     pull.record_progress(message, loop.time())
         except EngineRefusal as exc:
-            raise NoSuchImage(image, str(exc)) from exc
+            raise NoSuchImage(image, str(exc), exc.status) from exc
         finally:
             self._pulls.end(pull, loop.time())
 
@@ -179,10 +179,8 @@ class EngineImages:
             path = f"{self._client.base_url}/images/create"
             try:
                 async with session.post(path, params=params, headers=headers) as reply:
-                    if reply.status == 503:
-                        raise EngineUnavailable(f"the engine cannot serve now: {error_text(await reply.text())}")
                     if reply.status >= 400:
-                        raise EngineRefusal(error_text(await reply.text()), reply.status)
+                        raise error_of_reply(reply.status, error_text(await reply.text()))
                     async for line in reply.content:
                         yield line
             except aiohttp.ClientConnectorError as exc:

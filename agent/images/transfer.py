@@ -137,7 +137,8 @@ class SwarmImages:
         except PyswarmError as exc:
             if exc.retryable:
                 raise
-            raise NoSuchImage(name, f"{refused.reason}; and not from the swarm: {exc}") from exc
+            reason = f"{refused.reason}; and not from the swarm: {exc}"
+            raise NoSuchImage(name, reason, refused.engine_status) from exc
 
     async def key_of(self, task: Task) -> str:
         """Returns the key (content digest) of the image that a task has to run. If the task has no key and its

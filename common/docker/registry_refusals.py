@@ -1,11 +1,14 @@
 """Recognizes a registry's refusal in the error with which Docker Engine answers a lookup or a pull. Pure.
 
-Only the error's text shows a refusal. The engine answers with status 500 for each refused pull, for a lookup
-without the credentials that the registry asks for, and, in Engine 26, for a refusal by a token server.
+The error's status and its text both count, because each is sometimes the only sign. With containerd's image
+store, a refused pull has status 401 or 403, and only the registry's own sentence. The status is 404 or 500 for a
+refused pull with the classic image store, for a lookup without the credentials that the registry asks for, and,
+in Engine 26, for a refusal by a token server. An error in the middle of a pull has no status.
 """
 
 import re
 from enum import Enum
+from http import HTTPStatus
 
 
 class RegistryRefusal(Enum):
@@ -23,7 +26,7 @@ class RegistryRefusal(Enum):
 _ERROR_START = r"(?:^|: |errors:(?:\s|\\u000a))"
 _ACCESS = re.compile(
     rf"{_ERROR_START}(?:unauthorized|denied)(?![\w/.-])|error parsing HTTP 40[13] response"
-    r"|no basic auth credentials|: (?:401 Unauthorized|403 Forbidden)"
+    r"|pull access denied|no basic auth credentials|: (?:401 Unauthorized|403 Forbidden)"
     # Artifactory's errors have no code, for which the client prints "unknown".
     rf"|{_ERROR_START}unknown: (?i:bad credentials|authentication is required|unauthorized|forbidden)"
 )
@@ -36,8 +39,19 @@ _RATE_LIMIT = re.compile(
 )
 
 
-def refusal_in(engine_error: str) -> RegistryRefusal | None:
-    """Returns the registry's refusal that the text of an engine's error reports, or None for any other error."""
-    if _RATE_LIMIT.search(engine_error):
+def refusal_in(engine_error: str, status: int = 0) -> RegistryRefusal | None:
+    """Returns the registry's refusal that an engine's error with this text and HTTP status reports, or None for
+    any other error.
+    """
+    if status == HTTPStatus.TOO_MANY_REQUESTS or _RATE_LIMIT.search(engine_error):
         return RegistryRefusal.RATE_LIMIT
-    return RegistryRefusal.ACCESS if _ACCESS.search(engine_error) else None
+    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN) or _ACCESS.search(engine_error):
+        return RegistryRefusal.ACCESS
+    return None
+
+
+def is_registry_outage(engine_error: str) -> bool:
+    """Returns whether an engine's error with status 503 only passes on that a registry is unavailable, as
+    containerd's image store does. The engine has the same status for an outage of its own.
+    """
+    return engine_error.startswith("error from registry: ")

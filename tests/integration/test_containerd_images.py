@@ -1,25 +1,31 @@
 """What differs on a real engine with containerd's image store, the default from Engine 29 on."""
 
+import base64
 import io
+import json
 import os
 import re
 import subprocess
+import sys
 import tarfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from support import refusing_registry
 from support.dockerd import Dockerd
-from support.env import require_binary, require_root
+from support.env import require_binary, require_root, wait_until
 from support.fake_images import a_configuration, digest_of
 from support.image_registry import ADDRESS, PASSWORD, client_folder, image_registries
 from support.lab import Lab, LabFailure
 
-from pyswarm.agent.engine import DockerEngine, EngineError, ImageStore
+from pyswarm.agent.engine import DockerEngine, EngineError, ImageStore, NoSuchImage
 from pyswarm.agent.engine.archives import ImageLayer, SavedLayer, loadable
 from pyswarm.agent.engine.errors import IncompleteImage
-from pyswarm.common.types import ImageFilter
+from pyswarm.common.causes import ErrorCause
+from pyswarm.common.errors import causes_of
+from pyswarm.common.types import ImageFilter, RegistryAuth
 
 pytestmark = pytest.mark.integration_docker
 APP = "app:1"
@@ -45,11 +51,16 @@ def host(lab: Lab) -> Dockerd:
 
 
 @pytest.fixture
-async def store(host: Dockerd) -> AsyncIterator[ImageStore]:
+async def engine(host: Dockerd) -> AsyncIterator[DockerEngine]:
     engine = DockerEngine(host.url)
     await engine.describe()
-    yield engine.image_store
+    yield engine
     await engine.close()
+
+
+@pytest.fixture
+def store(engine: DockerEngine) -> ImageStore:
+    return engine.image_store
 
 
 def tar_with(name: str, content: bytes) -> bytes:
@@ -166,3 +177,43 @@ async def test_a_build_on_a_base_whose_layers_the_pull_skipped_is_exported(
     with pytest.raises(IncompleteImage, match="buildx"):
         await exported_layers(store, APP, tmp_path)
     assert {image.id for image in await store.every()} == before
+
+
+@pytest.fixture(scope="module")
+def registry(lab: Lab) -> Iterator[str]:
+    """Runs the registry that refuses expired logins, and returns its address."""
+    address = "127.0.0.1:5002"
+    server = lab.popen("h1", sys.executable, refusing_registry.__file__, address.partition(":")[2])
+    try:
+        wait_until(lambda: f"{address} " in lab.sh("h1", "ss", "-ltn").stdout, 20, "the registry listens")
+        yield address
+    finally:
+        server.terminate()
+        server.communicate(timeout=20)
+
+
+def login(password: str) -> str:
+    return base64.urlsafe_b64encode(json.dumps({"username": "ann", "password": password}).encode()).decode()
+
+
+@pytest.mark.parametrize("provider", ["gitlab", "gitlab-basic", "hub", "ecr"])
+async def test_an_expired_login_is_recognized_and_the_swarms_login_is_tried(
+    engine: DockerEngine, registry: str, provider: str
+) -> None:
+    image = f"{registry}/{provider}/{APP}"
+    with pytest.raises(NoSuchImage) as refused:
+        await engine.pull_image(image, RegistryAuth(login("expired")))
+    assert ErrorCause.NO_ACCESS in causes_of(refused.value)
+    with pytest.raises(NoSuchImage, match="not found") as missing:
+        await engine.pull_image(image, RegistryAuth(login("expired"), login(refusing_registry.VALID_PASSWORD)))
+    assert ErrorCause.NO_ACCESS not in causes_of(missing.value)
+
+
+async def test_an_outage_of_the_registry_is_not_taken_for_one_of_the_engine(
+    engine: DockerEngine, registry: str
+) -> None:
+    image, auth = f"{registry}/outage/{APP}", RegistryAuth(login("any"))
+    with pytest.raises(NoSuchImage, match="down for maintenance") as failed:
+        await engine.pull_image(image, auth)
+    assert failed.value.engine_status == 503
+    assert "503 Service Unavailable" in (await engine.look_up_tag(image, auth)).error

@@ -396,6 +396,16 @@ async def test_an_engine_that_shuts_down_counts_as_absent(engine: DockerEngine, 
         await engine.inspect("web.1.x")
 
 
+async def test_a_pull_while_containerd_is_down_is_no_verdict_on_the_image(
+    engine: DockerEngine, fake: FakeHttpEngine
+) -> None:
+    fake.handlers["images/create"] = refuses(
+        503, 'connection error: desc = "transport: dial: timeout": unavailable'
+    )
+    with pytest.raises(EngineUnavailable):
+        await engine.pull_image("web:1", NO_AUTH)
+
+
 async def test_an_error_of_the_engine_is_passed_on_in_one_line(engine: DockerEngine, fake: FakeHttpEngine) -> None:
     fake.handlers["containers/"] = refuses(500, "OCI runtime\n create failed: why")
     with pytest.raises(EngineError, match=r"^OCI runtime create failed: why$") as caught:

@@ -12,7 +12,9 @@ from pyswarm.common.causes import TaskCause
     [
         ("unauthorized: authentication required", True),
         ("unexpected status from HEAD request: 401 Unauthorized", True),
+        ("pull access denied for app, repository does not exist or may require 'docker login'", True),
         ("manifest unknown", False),
+        ("manifest for unauthorized-page:1 not found", False),
     ],
 )
 def test_a_refused_pull_is_told_from_a_missing_image(error: str, expected: bool) -> None:
