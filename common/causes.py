@@ -230,6 +230,8 @@ class ErrorCause(_ReportedCause):
     NEEDS_FORCE = "needs-force"
     #: A backup of the swarm is encrypted, and the host has no key for it.
     NEEDS_KEY = "needs-key"
+    #: A bucket holds the backups of another swarm, and none of this swarm.
+    OTHER_SWARM = "other-swarm"
     NO_ROOM = "no-room"
     NO_ANSWER = "no-answer"
     #: A backup needs a pause of containers, and none is allowed.

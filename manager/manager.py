@@ -410,7 +410,9 @@ class Manager:
             usage=parts.usage,
             engines=self._engines,
             progress=parts.operations.progress,
-            backup_stores=BackupStoreControl(shared, parts.buckets, parts.store_sync.statuses),
+            backup_stores=BackupStoreControl(
+                shared, parts.buckets, parts.store_sync.statuses, parts.read_only_catalog
+            ),
             stores_read=parts.catalog.wait_until_read,
             surveys=parts.surveys,
             has_replayed=lambda: raft.has_replayed,

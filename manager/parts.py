@@ -43,6 +43,7 @@ from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
+from pyswarm.manager.volume_data.backups.keeping.read_only import ReadOnlyCatalog
 from pyswarm.manager.volume_data.backups.scheduling.copy_loop import CopyLoop
 from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.scheduling.metrics import BackupMetrics
@@ -128,6 +129,7 @@ class Parts:
         supply.fallback = self.stored_images.load
         self.store_sync = StoreSync(store, clock, self.buckets, self._read_backup, self.stored_images.save)
         self.catalog = BackupCatalog(store, clock, relay.send)
+        self.read_only_catalog = ReadOnlyCatalog(store, clock, self.buckets)
         self.image_loop = ImageLoop(store, clock, queries)
 
     def leaders_loops(self) -> Sequence[tuple[str, Component]]:
@@ -167,6 +169,7 @@ class Parts:
             ("standby", StandbyLoop(store, clock, self.jobs, self.queries, self._collectors)),
             ("synchronous", self.synchronous),
             ("backup-catalog", self.catalog),
+            ("read-only-stores", self.read_only_catalog),
             ("backup-verification", VerificationLoop(store, clock, self._identity.node_id)),
             ("backup-copies", CopyLoop(store, clock, self.catalog.wait_until_read, self.surveys)),
             ("backups", BackupLoop(store, clock, self.surveys, self._identity.node_id)),

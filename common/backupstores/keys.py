@@ -55,6 +55,11 @@ def swarm_id(recovery_key: str) -> str:
     return derive(recovery_key, "swarm")[:16]
 
 
+def is_swarm_id(text: str) -> bool:
+    """Returns whether a text has the form of a result of ``swarm_id``."""
+    return re.fullmatch("[0-9a-f]{16}", text) is not None
+
+
 def repository_path(volume_id: str) -> str:
     """Returns the directory of a volume's restic repository, relative to the store."""
     return f"volumes/{volume_id}"

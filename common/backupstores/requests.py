@@ -22,6 +22,8 @@ MAX_FILE_BYTES = 128 * 1024**2
 
 #: The managers' stream services: for nodes that make requests, and for the node whose disk has the repository.
 RELAY_SERVICE, DISK_SERVICE = "repository.relay", "repository.disk"
+#: The directory of a store that has the record files, in a directory for each swarm.
+RECORDS_DIRECTORY = "records"
 
 Verb = Literal["list", "size", "get", "put", "delete"]
 #: The kinds of files in a repository. All but ``records`` are restic's own.
@@ -120,7 +122,7 @@ def execute(
     subdirectory = request.name[:2] if request.type == "data" else ""
     key = "/".join(filter(None, (root, request.type, subdirectory, request.name)))
     if request.type == "records":
-        key = f"records/{volume_id}/{request.name}".removesuffix("/")
+        key = f"{RECORDS_DIRECTORY}/{volume_id}/{request.name}".removesuffix("/")
     match request.verb:
         case "list":
             files = ((found.rpartition("/")[2], size) for found, size in store.sizes(key).items())

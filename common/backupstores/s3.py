@@ -22,7 +22,14 @@ from minio.lifecycleconfig import Rule
 from pyswarm.common.backupstores.s3_connections import MAX_OBJECT_BYTES, PIECE_BYTES, S3Connections
 from pyswarm.common.backupstores.s3_settings import REGION, default_region, parse_s3_url
 from pyswarm.common.causes import ErrorCause
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
+from pyswarm.common.errors import (
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    PyswarmError,
+    Unavailable,
+)
 from pyswarm.common.runtime.limited_response import ResponseTooLarge
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup_store import BackupStore
@@ -69,6 +76,7 @@ class S3Store:
         self._name = f"the backup store {store.name} ({store.url})" if store.name else f"the store {store.url}"
         self._location = parse_s3_url(store.url)
         self._credentials = store.credentials
+        self._is_read_only = store.is_read_only
         if not store.credentials.access_key or not store.credentials.secret_key:
             raise InvalidArgument(f"{self._name} needs an access key and a secret key")
         self._connections = S3Connections(uses_tls=self._location.uses_tls)
@@ -88,6 +96,7 @@ class S3Store:
         )
 
     def put(self, key: str, data: bytes, *, use_reserve: bool = False) -> None:
+        self._require_writable()
         self._run(
             lambda client: client.put_object(
                 *self._object(key), io.BytesIO(data), len(data), part_size=_PART_BYTES
@@ -146,7 +155,13 @@ class S3Store:
             if 0 < len(key) <= _MAX_KEY_CHARS and not entry.is_dir:
                 yield key, entry.size or 0
 
+    def _require_writable(self) -> None:
+        # The S3 key may allow more than this swarm is meant to do.
+        if self._is_read_only:
+            raise PermissionDenied(f"{self._name} is read-only")
+
     def delete(self, key: str) -> None:
+        self._require_writable()
         self._run(lambda client: client.remove_object(*self._object(key)))
 
     def keeps_deleted_objects(self) -> bool:

@@ -25,9 +25,9 @@ from pyswarm.common.security.encrypted_backup import decrypt_backup, encrypt_bac
 
 #: The newest backups are kept, and the last one of each of the latest days on which there were any.
 KEEP_NEWEST, KEEP_DAYS = 5, 30
-_DIRECTORY = "swarms"
+SWARMS_DIRECTORY = "swarms"
 _NAME_FORMAT = "swarm-%Y%m%d-%H%M%S.backup"
-_KEY = re.compile(rf"{_DIRECTORY}/[0-9a-f]{{16}}/(swarm-\d{{8}}-\d{{6}}\.backup)")
+_KEY = re.compile(rf"{SWARMS_DIRECTORY}/[0-9a-f]{{16}}/(swarm-\d{{8}}-\d{{6}}\.backup)")
 
 
 class SwarmBackup(NamedTuple):
@@ -42,7 +42,7 @@ class SwarmBackup(NamedTuple):
 
 def saved_times(store: ObjectStore, recovery_key: str) -> list[datetime]:
     """Returns the times in the names of the swarm's backups in the store, the oldest first."""
-    found = map(_KEY.fullmatch, store.sizes(f"{_DIRECTORY}/{swarm_id(recovery_key)}"))
+    found = map(_KEY.fullmatch, store.sizes(f"{SWARMS_DIRECTORY}/{swarm_id(recovery_key)}"))
     return sorted(datetime.strptime(key[1], _NAME_FORMAT).replace(tzinfo=UTC) for key in found if key)
 
 
@@ -92,7 +92,7 @@ def load_newest(store: ObjectStore, recovery_key: str) -> SwarmBackup:
     """
     times = saved_times(store, recovery_key)
     if not times:
-        if any(map(_KEY.fullmatch, store.sizes(_DIRECTORY))):
+        if any(map(_KEY.fullmatch, store.sizes(SWARMS_DIRECTORY))):
             raise NotFound("wrong recovery key: the store has backups of a swarm, but none that this key opens")
         raise NotFound("the store has no backup of a swarm: check the bucket and the prefix in its URL")
     warnings: list[str] = []
@@ -119,4 +119,4 @@ def _made_at(stored: bytes) -> datetime:
 
 
 def _key(recovery_key: str, time: datetime) -> str:
-    return f"{_DIRECTORY}/{swarm_id(recovery_key)}/{time.strftime(_NAME_FORMAT)}"
+    return f"{SWARMS_DIRECTORY}/{swarm_id(recovery_key)}/{time.strftime(_NAME_FORMAT)}"

@@ -10,7 +10,7 @@ import msgspec
 
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.types.backup_store import Repository, RepositoryGrant
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.volume import ImageMount, VolumeSettings
 
@@ -143,6 +143,8 @@ class Backup(Object, frozen=True):
     bytes_per_s: int = 0
     #: What a comparison with the live files has found. All copies of the backup have it.
     mismatch: Mismatch | None = None
+    #: Whether another swarm has made the backup, which is in a read-only store.
+    is_foreign: Annotated[bool, Since(11)] = False
 
     @property
     def is_held(self) -> bool:
@@ -179,6 +181,19 @@ class Backup(Object, frozen=True):
     def fresh_at(self) -> datetime:
         """The latest time at which the volume is known to have had exactly the data of this backup."""
         return self.unchanged_at or self.made_at
+
+
+class ForeignBackup(Object, frozen=True):
+    """The managers' record of a backup in a read-only store. ``id`` is the store's name, a slash and the backup's
+    ID.
+    """
+
+    id: str
+    #: It always has ``is_foreign``, so that the whole object needs the format of that field.
+    backup: Backup
+    version: Version = Version()
+    created_at: datetime = EPOCH
+    updated_at: datetime = EPOCH
 
 
 class Survey(Object, frozen=True):

@@ -4,8 +4,9 @@ the signed permissions that let a node use a repository.
 
 import enum
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.base import EPOCH, Object, Since
 from pyswarm.common.types.large_data import LargeDataOutsideS3
 
 
@@ -20,12 +21,22 @@ class S3Credentials(Object, frozen=True):
 
 
 class BackupStore(Object, frozen=True):
-    """A named place for backups in S3: a bucket, or a prefix in a bucket. Clients never get ``credentials``."""
+    """A named place for backups in S3: a bucket, or a prefix in a bucket. Clients never get its keys."""
 
     name: str
     url: str = ""
     credentials: S3Credentials = S3Credentials()
     created_at: datetime = EPOCH
+    #: The recovery key of the other swarm whose backups a read-only store has. Empty for any other store.
+    recovery_key: Annotated[str, Since(11)] = ""
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the store has another swarm's backups, so that nothing may be written to it."""
+        return bool(self.recovery_key)
+
+    def __repr__(self) -> str:
+        return f"BackupStore({self.name!r}, url={self.url!r})"
 
 
 class BackupStores(Object, frozen=True):
@@ -38,6 +49,8 @@ class BackupStores(Object, frozen=True):
     stores: tuple[BackupStore, ...] = ()
     #: Whether the managers have recorded that they gave the recovery key to a user.
     was_key_shown: bool = False
+    #: The stores with the backups of other swarms. They are apart from ``stores``, which all get backups.
+    read_only: Annotated[tuple[BackupStore, ...], Since(11)] = ()
 
     @property
     def is_key_known(self) -> bool:
@@ -64,6 +77,8 @@ class BackupStoreStatus(Object, frozen=True):
     #: What needs attention in a store that works.
     warning: str = ""
     large_left_out: tuple[LargeDataOutsideS3, ...] = ()
+    #: Whether the store has another swarm's backups. ``is_current`` then says that they have been listed.
+    is_read_only: bool = False
 
 
 class Repository(Object, frozen=True):

@@ -42,6 +42,8 @@ class ProjectRestoreRequest(Object, frozen=True):
     at: datetime | None = None
     #: Whether the services stay stopped after the restore.
     stay_stopped: bool = False
+    #: The read-only store whose backups are restored. If it is empty, the leader chooses.
+    store: str = ""
 
 
 class UnsentRestoreRequest(Object, frozen=True):
@@ -121,3 +123,5 @@ class ProjectData(Object, frozen=True):
     unscheduled: tuple[str, ...] = ()
     #: The project that is stopped while unsent data returns. Empty unless all its services are in one project.
     project: str = ""
+    #: The read-only store from which a restore takes the backups. Empty if they are this swarm's own.
+    store: str = ""

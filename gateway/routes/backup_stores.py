@@ -19,10 +19,12 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class _NewStore(msgspec.Struct, rename={"name": "Name", "url": "URL", "secret": "Secret"}):
+class _NewStore(msgspec.Struct, rename="pascal"):
     name: str = ""
-    url: str = ""
+    url: str = msgspec.field(name="URL", default="")
     secret: str = ""
+    credentials: str = ""
+    recovery_key: str = ""
 
 
 class _Source(msgspec.Struct, rename="pascal"):
@@ -52,6 +54,7 @@ async def listing(request: web.Request) -> web.Response:
                 "Name": status.name,
                 "URL": status.url,
                 "Default": status.is_default,
+                "ReadOnly": status.is_read_only,
                 "SwarmSavedAt": status.saved_at,
                 "UpToDate": status.is_current,
                 "Error": status.error,
@@ -71,6 +74,31 @@ async def add(request: web.Request) -> web.Response:
     control = await request.app[BACKEND].control()
     asked = pb.AddBackupStoreRequest(name=given.name, url=given.url, secret=given.secret)
     return json_response({"RecoveryKey": (await control.call(calls.ADD_BACKUP_STORE, asked)).key})
+
+
+async def add_read_only(request: web.Request) -> web.Response:
+    """Adds a bucket with another swarm's backups as a read-only store, or changes the URL or keys of such a store.
+
+    It is no option of ``add``, because the previous release would ignore the option, and write to the bucket.
+    """
+    given = convert(decode_json(await request.read()), _NewStore, "store")
+    control = await request.app[BACKEND].control()
+    asked = pb.AddBackupStoreRequest(
+        name=given.name, url=given.url, secret=given.secret, recovery_key=given.recovery_key
+    )
+    await control.call(calls.ADD_READ_ONLY_BACKUP_STORE, asked)
+    return web.Response(status=204)
+
+
+async def check(request: web.Request) -> web.Response:
+    """Checks whose backups a bucket holds, without changing the bucket or the swarm."""
+    given = convert(decode_json(await request.read()), _NewStore, "store")
+    control = await request.app[BACKEND].control()
+    asked = pb.CheckBackupStoreRequest(
+        url=given.url, secret=given.secret, credentials=given.credentials, recovery_key=given.recovery_key
+    )
+    await control.call(calls.CHECK_BACKUP_STORE, asked)
+    return web.Response(status=204)
 
 
 async def remove(request: web.Request) -> web.Response:
@@ -157,6 +185,8 @@ def _plan_response(plan: RecoveryPlan) -> web.Response:
 ROUTES = (
     Route("GET", "/pyswarm/backup-stores", listing),
     Route("POST", "/pyswarm/backup-stores/add", add),
+    Route("POST", "/pyswarm/backup-stores/add-read-only", add_read_only),
+    Route("POST", "/pyswarm/backup-stores/check", check),
     Route("DELETE", "/pyswarm/backup-stores/{name}", remove),
     Route("GET", "/pyswarm/recovery-key", recovery_key),
     Route("GET", "/pyswarm/recovery-key/known", known_recovery_key),

@@ -18,6 +18,7 @@ from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.resources.fileversions.present import listed
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.foreign import foreign_backups
 
 T = TypeVar("T", Network, Node, Secret | Config, Service, Task, Volume)
 Filters = Mapping[str, Sequence[str]]
@@ -64,7 +65,7 @@ def _backups_with_copies(view: View) -> list[Stored]:
     """Returns all stored copies of the backups, with the copies of one backup next to each other. The copy that is
     best to restore from, such as an intact and reachable one, comes first among them.
     """
-    backups = records.listed(view)
+    backups = [*records.listed(view), *foreign_backups(view)]
     copies = records.by_original(backups)
     found: list[Stored] = []
     for best in records.distinct(view, backups):

@@ -364,6 +364,12 @@ GIVE_IMAGE = Call("GiveImage", pb.GiveImageRequest, pb.Empty, WRITE, None)
 ADD_BACKUP_STORE = Call(
     "AddBackupStore", pb.AddBackupStoreRequest, pb.RecoveryKey, IDEMPOTENT, "admin", _STORE_TIMEOUT_S
 )
+ADD_READ_ONLY_BACKUP_STORE = Call(
+    "AddReadOnlyBackupStore", pb.AddBackupStoreRequest, pb.Empty, IDEMPOTENT, "admin", _STORE_TIMEOUT_S
+)
+CHECK_BACKUP_STORE = Call(
+    "CheckBackupStore", pb.CheckBackupStoreRequest, pb.Empty, READ, "admin", _STORE_TIMEOUT_S
+)
 LIST_BACKUP_STORES = ListCall("ListBackupStores", pb.Empty, READ, None, returns=BackupStoreStatus)
 REMOVE_BACKUP_STORE = Call("RemoveBackupStore", pb.RemoveRequest, pb.Empty, WRITE, "admin")
 PLAN_RECOVERY = ObjectCall("PlanRecovery", pb.RecoveryRequest, READ, None, returns=RecoveryPlan)

@@ -179,14 +179,28 @@ class ReleaseDomainRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class AddBackupStoreRequest(_message.Message):
-    __slots__ = ("name", "url", "secret")
+    __slots__ = ("name", "url", "secret", "recovery_key")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_KEY_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     secret: str
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ...) -> None: ...
+    recovery_key: str
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., recovery_key: _Optional[str] = ...) -> None: ...
+
+class CheckBackupStoreRequest(_message.Message):
+    __slots__ = ("url", "secret", "credentials", "recovery_key")
+    URL_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    CREDENTIALS_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_KEY_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    secret: str
+    credentials: str
+    recovery_key: str
+    def __init__(self, url: _Optional[str] = ..., secret: _Optional[str] = ..., credentials: _Optional[str] = ..., recovery_key: _Optional[str] = ...) -> None: ...
 
 class HostLossRequest(_message.Message):
     __slots__ = ("node", "consistent")

@@ -50,6 +50,7 @@ from pyswarm.manager.nodes.streams.hub import StreamHub
 from pyswarm.manager.tasks.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache, LayerCacheLimits
+from pyswarm.manager.volume_data.backups.keeping.read_only import ReadOnlyCatalog
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
@@ -259,7 +260,9 @@ class TestCluster:
             usage=usage,
             engines=engines,
             status=status,
-            backup_stores=BackupStoreControl(shared, Buckets(), list),
+            backup_stores=BackupStoreControl(
+                shared, Buckets(), list, ReadOnlyCatalog(store, SystemClock(), Buckets())
+            ),
             stores_read=lambda _lost_id: asyncio.sleep(0, ()),
             surveys=Surveys(JobRunner(store, queries, SystemClock(), identity.node_id), SystemClock()),
             managers=self.group(raft) if self.group is not None else None,

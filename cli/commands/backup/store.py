@@ -9,15 +9,21 @@ from urllib.parse import quote
 
 import click
 
+from pyswarm.cli.api.backup_stores import add_read_only, holds_other_swarm
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, pass_client
-from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
+from pyswarm.cli.shared.errors import CliError, Unsupported, UsageError
+from pyswarm.cli.shared.key_files import read_recovery_key
+from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, note, warn
+from pyswarm.cli.shared.pacing import rounds
 from pyswarm.cli.shared.units import ago
 from pyswarm.cli.specs.large_backups import apply_large_backups
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped
 from pyswarm.common.values.sizes import human_size
 
 _COLUMNS = {"Name": "NAME", "URL": "URL", "Default": "DEFAULT", "SwarmSaved": "SWARM SAVED", "Status": "STATUS"}
+_POLL_S = 1.0
 
 store = LazyGroup(
     "store",
@@ -36,13 +42,16 @@ store = LazyGroup(
 @command(
     "add",
     "echo ACCESS_KEY:SECRET_KEY | pyswarm secret create s3key -\n"
-    "pyswarm backup store add offsite s3://s3.example.org/backups --secret s3key",
+    "pyswarm backup store add offsite s3://s3.example.org/backups --secret s3key\n"
+    "pyswarm backup store add old s3://s3.example.org/old --secret s3key --read-only --recovery-key-file old.key",
 )
 @click.argument("name")
 @click.argument("url", metavar="s3://HOST/BUCKET[/PREFIX]")
 @click.option("--secret", required=True, metavar="SECRET", help="Secret that has the S3 key")
+@click.option("--read-only", is_flag=True, help="Read another swarm's backups, and never write to the store")
+@click.option("--recovery-key-file", metavar="FILE", help="With --read-only: file with that swarm's recovery key")
 @pass_client
-def add(client: Client, name: str, url: str, secret: str) -> None:
+def add(client: Client, name: str, url: str, secret: str, read_only: bool, recovery_key_file: str | None) -> None:
     """Add an S3 store, and print the recovery key.
 
     The first store is the default for all backups. Each store also gets the swarm's own backup, and the images
@@ -51,13 +60,56 @@ def add(client: Client, name: str, url: str, secret: str) -> None:
     without TLS, use s3+http://.
 
     Volumes above 20 GB go to the store only if you agree. The command names them, and asks on a terminal.
+
+    With --read-only, this swarm can restore the backups of another swarm, and the S3 key only has to list and get.
+    That swarm's recovery key opens all of its secrets. The managers keep the key, and no command shows it again.
     """
+    if read_only:
+        _add_read_only(client, name, url, secret, read_recovery_key(recovery_key_file))
+        return
+    if recovery_key_file is not None:
+        raise UsageError("--recovery-key-file needs --read-only")
+    _confirm_sharing(client, name, url, secret)
     key = client.post("/pyswarm/backup-stores/add", {"Name": name, "URL": url, "Secret": secret})["RecoveryKey"]
     emit(f"Added the backup store {name}.\n")
     print_key(key)
     added = [found for found in client.listed("pyswarm/backup-stores") if found["Name"] == name]
     _print_warnings(added)
     _settle_large_data(client, [volume for found in added for volume in found.get("LargeLeftOut", ())])
+
+
+def _add_read_only(client: Client, name: str, url: str, secret: str, recovery_key: str) -> None:
+    """Adds a read-only store, and waits until the managers have listed its backups."""
+    add_read_only(client, name, url, secret=secret, recovery_key=recovery_key)
+    emit(f"Added the read-only backup store {name}.")
+    emit("Its recovery key opens all secrets of the other swarm. The managers keep the key, and never show it.")
+    for number, _ in enumerate(rounds(_POLL_S)):
+        stores = [found for found in client.listed("pyswarm/backup-stores") if found["Name"] == name]
+        if errors := [found["Error"] for found in stores if found["Error"]]:
+            raise CliError(escaped(f"its backups cannot be listed yet, and the managers keep trying: {errors[0]}"))
+        if all(found["UpToDate"] for found in stores):
+            break
+        if number == 0:
+            note("Waiting for the list of its backups")
+    count = sum(backup["Store"] == name for backup in client.get("/pyswarm/backups"))
+    emit(f"It has {count} backup{'' if count == 1 else 's'} of volumes: 'pyswarm backup ls' lists them.")
+
+
+def _confirm_sharing(client: Client, name: str, url: str, secret: str) -> None:
+    """Warns if the bucket holds another swarm's backups. On a terminal, then raises CliError unless the user wants
+    both swarms to write to the bucket.
+    """
+    try:
+        if not holds_other_swarm(client, url, secret=secret):
+            return
+    except Unsupported:
+        return
+    options = (option("--secret", secret), option("--read-only"), option("--recovery-key-file", "FILE"))
+    reading = quoted_command("pyswarm backup store add", name, url, *options)
+    warning = f"{url} holds the backups of another swarm, which only a read-only store shows: {reading}"
+    warn(None, [escaped(warning)])
+    if _is_terminal() and not click.confirm("Write this swarm's backups to that bucket too?"):
+        raise CliError("no store was added")
 
 
 def _settle_large_data(client: Client, left_out: list[dict[str, Any]]) -> None:
@@ -149,8 +201,14 @@ def _row(found: dict[str, Any], now: datetime) -> dict[str, Any]:
         "URL": found["URL"],
         "Default": "*" if found["Default"] else "",
         "SwarmSaved": ago(found["SwarmSavedAt"], now) if found["SwarmSavedAt"] else "",
-        "Status": found["Error"] or ("up to date" if found["UpToDate"] else "saving"),
+        "Status": _status(found),
     }
+
+
+def _status(found: dict[str, Any]) -> str:
+    if found.get("ReadOnly"):
+        return f"read-only: {found['Error']}" if found["Error"] else "read-only"
+    return str(found["Error"] or ("up to date" if found["UpToDate"] else "saving"))
 
 
 @command("rm", "pyswarm backup store rm offsite")

@@ -1,19 +1,14 @@
 """Restores a swarm from its backup in an S3 bucket, for ``pyswarm swarm restore s3://...``."""
 
-import sys
 from contextlib import closing
 from datetime import datetime
 
-import click
-
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
+from pyswarm.cli.shared.key_files import read_key_file, read_recovery_key
 from pyswarm.cli.shared.output import emit, warn
-from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url, parse_credentials
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.system.text_files import text_of
 
 #: The request's timeout. It is long because the daemon answers only after the download, and aborts a stalled
 #: download itself.
@@ -30,8 +25,8 @@ def restore_from_store(
         raise UsageError("a store needs --s3-key-file")
     try:
         url = canonical_s3_url(url)
-        credentials = parse_credentials(_read(s3_key_file), s3_key_file)
-        recovery_key = parse_recovery_key(_recovery_key_text(recovery_key_file))
+        credentials = parse_credentials(read_key_file(s3_key_file), s3_key_file)
+        recovery_key = read_recovery_key(recovery_key_file)
     except InvalidArgument as exc:
         raise CliError(str(exc)) from exc
     keys = {"AccessKey": credentials.access_key, "SecretKey": credentials.secret_key, "RecoveryKey": recovery_key}
@@ -40,21 +35,3 @@ def restore_from_store(
     warn(answer)
     emit(f"Using the swarm's backup of {datetime.fromisoformat(answer['SavedAt']):%Y-%m-%d %H:%M:%S} UTC.")
     return str(answer["NodeID"])
-
-
-def _recovery_key_text(path: str | None) -> str:
-    if path is not None:
-        try:
-            return text_of(_read(path))
-        except UnicodeDecodeError as exc:
-            raise CliError(f"cannot read {path}: it is not UTF-8") from exc
-    if not sys.stdin.isatty():
-        raise UsageError("a store needs --recovery-key-file")
-    return str(click.prompt("Recovery key", hide_input=True, err=True))
-
-
-def _read(path: str) -> bytes:
-    try:
-        return read_input(path, MAX_CREDENTIAL_BYTES)
-    except OSError as exc:
-        raise CliError(f"cannot read {path}: {exc.strerror}") from exc

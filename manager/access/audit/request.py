@@ -26,6 +26,7 @@ _KINDS = {
     "images": "image",
     "userca": "user-ca",
     "backupstore": "backup-store",
+    "readonlybackupstore": "backup-store",
     "recoverykey": "recovery-key",
     "knownrecoverykey": "recovery-key",
 }

@@ -32,7 +32,7 @@ from pyswarm.common.types import (
     Volume,
     VolumeInfo,
 )
-from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup import Backup, ForeignBackup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.drill import ProjectDrills, Rehearsal
 from pyswarm.common.types.operation import Operation
@@ -130,6 +130,8 @@ def sees(user: User, obj: object, view: View) -> bool:
     stacks, networks without a stack, and the kinds of objects that never belong to a stack, such as nodes. For a
     volume, backup or operation with the data of several stacks, the user needs all of those stacks.
     """
+    if isinstance(obj, ForeignBackup):
+        obj = obj.backup
     if not user.stacks or not isinstance(obj, _OfStacks):
         return True
     if isinstance(obj, Config) and obj.spec.labels.get(MOVED_IN_LABEL) in user.stacks:
@@ -275,6 +277,7 @@ class _LimitedView(View):
         self.volumes = _Volumes(whole.volumes, is_visible)
         self.operations = _LimitedTable(whole.operations, is_visible)
         self.backups = _LimitedTable(whole.backups, is_visible)
+        self.foreign_backups = _LimitedTable(whole.foreign_backups, is_visible)
         # Certificates need no filter. No request names one: they are found by the domains of the services that the
         # user sees.
         self.domain_certificates = whole.domain_certificates

@@ -21,7 +21,7 @@ import msgspec
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import NewerRelease
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
-from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup import Backup, ForeignBackup
 from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import DeclaredNames, Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
@@ -37,7 +37,7 @@ SCHEMA = NEWEST_FORMAT
 Stored = (
     (Node | Service | Task | Network | Cluster | Secret | Config | Volume | Operation | Backup | DomainCertificate)
     | (Baseline | Deployment | DeploymentFile | ProjectLock | ProjectDrills | Zone | TagRecord | Rehearsal)
-    | DeclaredNames
+    | (DeclaredNames | ForeignBackup)
 )
 
 KINDS: dict[str, type[Stored]] = {
@@ -61,6 +61,7 @@ KINDS: dict[str, type[Stored]] = {
     "tag-record": TagRecord,
     "rehearsal": Rehearsal,
     "declared-names": DeclaredNames,
+    "foreign-backup": ForeignBackup,
 }
 _KIND_OF: dict[type[object], str] = {cls: kind for kind, cls in KINDS.items()}
 _NIL = msgspec.Raw(b"\xc0")

@@ -9,7 +9,7 @@ from typing import cast
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
-from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup import Backup, ForeignBackup
 from pyswarm.common.types.baseline import Baseline
 from pyswarm.common.types.deployment import DeclaredNames, Deployment, DeploymentFile, ProjectLock
 from pyswarm.common.types.domain_certificate import DomainCertificate
@@ -59,6 +59,7 @@ class View(ABC):
     clusters: Table[Cluster]
     operations: Table[Operation]
     backups: Table[Backup]
+    foreign_backups: Table[ForeignBackup]
     baselines: Table[Baseline]
     deployments: Table[Deployment]
     deployment_files: Table[DeploymentFile]
@@ -98,6 +99,7 @@ class LiveView(View):
         self.clusters: LiveTable[Cluster] = LiveTable("cluster")
         self.operations: LiveTable[Operation] = LiveTable("operation")
         self.backups: LiveTable[Backup] = LiveTable("backup")
+        self.foreign_backups: LiveTable[ForeignBackup] = LiveTable("foreign-backup")
         self.baselines: LiveTable[Baseline] = LiveTable("baseline")
         self.deployments: LiveTable[Deployment] = LiveTable("deployment")
         self.deployment_files: LiveTable[DeploymentFile] = LiveTable("deployment-file")
@@ -118,6 +120,7 @@ class LiveView(View):
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
                     *(self.zones, self.drills, self.tag_records, self.rehearsals, self.declared_names),
+                    self.foreign_backups,
                 )
             },
         )
@@ -158,6 +161,7 @@ class StagedView(View):
         self.clusters: StagedTable[Cluster] = StagedTable(live.clusters, LiveTable)
         self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
         self.backups: StagedTable[Backup] = StagedTable(live.backups, LiveTable)
+        self.foreign_backups: StagedTable[ForeignBackup] = StagedTable(live.foreign_backups, LiveTable)
         self.baselines: StagedTable[Baseline] = StagedTable(live.baselines, LiveTable)
         self.deployments: StagedTable[Deployment] = StagedTable(live.deployments, LiveTable)
         self.deployment_files: StagedTable[DeploymentFile] = StagedTable(live.deployment_files, LiveTable)
@@ -177,6 +181,7 @@ class StagedView(View):
                     *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
                     *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
                     *(self.zones, self.drills, self.tag_records, self.rehearsals, self.declared_names),
+                    self.foreign_backups,
                 )
             },
         )

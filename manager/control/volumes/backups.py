@@ -56,6 +56,7 @@ from pyswarm.manager.resources.volume_records.removed import removed_with
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.foreign import foreign_backups
 from pyswarm.manager.volume_data.backups.keeping.last_copy import last_copy_warning
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import read, replacement, restore
@@ -127,7 +128,7 @@ class VolumeBackups(ControlHandlers):
         """
 
         def build(tx: Transaction) -> tuple[Operation, str]:
-            backup = records.find_backup(callers_view(tx.view), request.ref)
+            backup = _find_backup(tx.view, request.ref)
             # No further worker learns the repository's password, unless the user names one.
             node = (
                 _named_node(tx.view, request.node)
@@ -147,7 +148,12 @@ class VolumeBackups(ControlHandlers):
         """
 
         def build(tx: Transaction) -> Backup:
-            backup = records.find_backup(callers_view(tx.view), request.ref)
+            backup = _find_backup(tx.view, request.ref)
+            if backup.is_foreign:
+                raise FailedPrecondition(
+                    f"backup {request.ref} is in the read-only store {backup.repository.store}: only the "
+                    "swarm that has made the backup can remove it"
+                )
             for copy in records.removed(tx.view, [backup]):
                 tx.update(copy)
             return backup
@@ -294,11 +300,17 @@ def _with_secret_warnings(
     return replace(op, warnings=(*op.warnings, *secret_warnings(callers_view(view), [(volume, at)])))
 
 
+def _find_backup(view: View, ref: str) -> Backup:
+    """Returns the backup that ``ref`` names among those that the caller sees, also in read-only stores."""
+    visible = callers_view(view)
+    return records.find_backup(visible, ref, foreign_backups(visible))
+
+
 def _readable_backup(view: View, ref: str) -> Backup:
     """Returns the backup that ``ref`` names, for a restore. Raises FailedPrecondition if the backup is on a node
     that is down or was removed.
     """
-    backup = records.find_backup(callers_view(view), ref)
+    backup = _find_backup(view, ref)
     if not records.is_reachable(view, backup.repository):
         raise FailedPrecondition(
             f"backup {excerpt(ref)} is on {view.nodes.display_name(backup.repository.node_id)}, which is down "

@@ -363,8 +363,11 @@ def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Vo
     that the earlier backups count for it.
 
     The record is unchanged if there is no ``backup``, if the backup is restored under another name, or if a
-    volume with that ``uid`` still exists.
+    volume with that ``uid`` still exists. The ``uid`` of another swarm's volume is never taken, as both swarms
+    would then use one repository if they shared a bucket.
     """
+    if backup is not None and backup.is_foreign:
+        return replace(restored, replacement=Replacement(at=tx.now, backup_id=backup.original_id))
     if backup is None or backup.spec.name != restored.spec.name:
         return restored
     uid = backup.repository.volume_id

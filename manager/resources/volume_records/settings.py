@@ -53,6 +53,11 @@ def _check_backups(view: View, name: str, settings: VolumeSettings, present: Vol
             "backup-max-pause, such as 30s"
         )
     stores = view.cluster.backup_stores.stores if view.cluster is not None else ()
+    read_only = view.cluster.backup_stores.read_only if view.cluster is not None else ()
+    if settings.backup_to != present.backup_to and settings.backup_to in (store.name for store in read_only):
+        raise InvalidArgument(
+            f"backup store {settings.backup_to} is read-only: give volume {name} another backup-to, or none"
+        )
     if settings.backup_to not in ("", present.backup_to, *(store.name for store in stores)):
         raise InvalidArgument(
             f"backup store {excerpt(settings.backup_to)} not found: 'pyswarm backup store ls' lists the stores"

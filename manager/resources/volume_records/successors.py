@@ -97,11 +97,11 @@ def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
     is one.
 
     If ``backup`` is from that removed volume, the new volume gets the next higher epoch. If the data comes from an
-    archive or from a volume of another name, the new volume gets a ``uid`` which shows that it takes the removed
-    volume's place, but only if it belongs to a stack.
+    archive, another swarm or a volume of another name, the new volume gets a ``uid`` which shows that it takes the
+    removed volume's place, but only if it belongs to a stack.
     """
     name, removed = volume.spec.name, _removed_without_successor(view, volume.spec.name)
-    if backup is None or backup.spec.name != name:
+    if backup is None or backup.is_foreign or backup.spec.name != name:
         is_successor = removed and STACK_LABEL in volume.spec.labels
         return replace(volume, uid=successor_uid(removed[0].uid)) if is_successor else volume
     uid = backup.repository.volume_id

@@ -179,13 +179,16 @@ def nearest_manager(view: View, repository: Repository, leader_id: str) -> str:
     return repository.node_id if is_manager else leader_id
 
 
-def find_backup(view: View, ref: str) -> Backup:
+def find_backup(view: View, ref: str, foreign: Iterable[Backup] = ()) -> Backup:
     """Returns the best copy (intact and reachable, if possible) of the backup whose ID begins with ``ref``, or one
-    of whose copies has the ID ``ref``. Raises NotFound, or InvalidArgument if several backups match.
+    of whose copies has the ID ``ref``. The ``foreign`` backups are searched too. Raises NotFound, or
+    InvalidArgument if several backups match.
     """
     known = view.backups.get(ref)
     prefix = known.original_id if known is not None else ref
-    found = distinct(view, (backup for backup in listed(view) if ref and backup.original_id.startswith(prefix)))
+    found = distinct(
+        view, (backup for backup in (*listed(view), *foreign) if ref and backup.original_id.startswith(prefix))
+    )
     if not found:
         raise NotFound(f"backup {excerpt(ref)} not found: 'pyswarm backup ls' lists the backups")
     if len(found) > 1:

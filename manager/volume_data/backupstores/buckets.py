@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
 
+from msgspec.structs import replace
+
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.types.backup_store import BackupStore
@@ -20,7 +22,7 @@ _KEEPS_VERSIONS = (
 
 class Buckets:
     """Runs requests to the S3 buckets that hold backups, in threads. It keeps a client for each bucket, until the
-    bucket's URL or credentials change or a request fails with FailedPrecondition.
+    bucket's URL or keys change or a request fails with FailedPrecondition.
     """
 
     def __init__(self) -> None:
@@ -60,6 +62,6 @@ class Buckets:
         from pyswarm.common.backupstores.s3 import S3Store
 
         known = self._clients.get(store.name)
-        if known is None or (known[0].url, known[0].credentials) != (store.url, store.credentials):
+        if known is None or replace(known[0], created_at=store.created_at) != store:
             known = self._clients[store.name] = store, S3Store(store)
         return known[1]

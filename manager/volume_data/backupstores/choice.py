@@ -5,7 +5,7 @@ import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from pyswarm.common.errors import NotFound
+from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState
 from pyswarm.common.types.backup import Backup
@@ -20,8 +20,18 @@ def stores_of(view: View) -> BackupStores:
 
 
 def require_store(view: View, name: str) -> BackupStore:
-    """Returns the S3 backup store of that name. Raises NotFound."""
-    for store in stores_of(view).stores:
+    """Returns the S3 backup store of that name, which is to get backups. Raises NotFound, or FailedPrecondition if
+    the store is read-only.
+    """
+    store = find_store(view, name)
+    if store.is_read_only:
+        raise FailedPrecondition(f"backup store {name} is read-only: choose another store for backups")
+    return store
+
+
+def find_store(view: View, name: str) -> BackupStore:
+    """Returns the S3 backup store of that name, which may be read-only. Raises NotFound."""
+    for store in (*stores_of(view).stores, *stores_of(view).read_only):
         if store.name == name:
             return store
     raise NotFound(f"backup store {excerpt(name)} not found: 'pyswarm backup store ls' lists the stores")

@@ -30,7 +30,8 @@ def grant(
     # Nodes know no generations: to them, each generation is a repository of its own.
     repository = replace(repository, volume_id=repository.directory, generation=0)
     unsigned = RepositoryGrant(repository=repository, node_id=node_id, access=access, operation_id=operation_id)
-    password = repository_password(key, repository.volume_id)
+    other_keys = {store.name: store.recovery_key for store in stores_of(view).read_only}
+    password = repository_password(other_keys.get(repository.store, key), repository.volume_id)
     return replace(unsigned, signature=_signature(key, unsigned), password=password)
 
 

@@ -47,7 +47,7 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.nodes.streams.hub import StreamHub
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
-from pyswarm.manager.volume_data.backupstores.choice import require_store
+from pyswarm.manager.volume_data.backupstores.choice import find_store
 from pyswarm.manager.volume_data.backupstores.grants import check_grant, recovery_key_of
 from pyswarm.proto.queries import REQUEST_REPOSITORY
 from pyswarm.proto.streams import PIECE_BYTES, ByteStream
@@ -196,7 +196,7 @@ class RepositoryRelay:
                     return await _on_own_disk(partial(work, own.store))
             return await self._execute_on_disk(repository, access, request, body)
         try:
-            store = require_store(self._store.view, repository.store)
+            store = find_store(self._store.view, repository.store)
         except NotFound as exc:
             # To restic, NotFound would mean that the repository is empty.
             raise FailedPrecondition(str(exc)) from exc

@@ -65,6 +65,7 @@ from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
+from pyswarm.manager.volume_data.backups.keeping.read_only import ReadOnlyCatalog
 from pyswarm.manager.volume_data.backups.scheduling.copy_loop import CopyLoop
 from pyswarm.manager.volume_data.backups.scheduling.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
@@ -252,7 +253,7 @@ class World:
             collectors=collectors,
             usage=UsageLoop(store, clock, queries),
             engines=EngineSockets(EngineLinks(store, clock), self._folder),
-            backup_stores=BackupStoreControl(shared, Buckets(), list),
+            backup_stores=BackupStoreControl(shared, Buckets(), list, ReadOnlyCatalog(store, clock, Buckets())),
             stores_read=catalog.wait_until_read,
             surveys=surveys,
             status=self.status,

@@ -94,6 +94,8 @@ def next_step(view: View, op: Operation) -> Run | WaitForChange:
             return steps.completed(op, data.backup.original_id)
         if op.spec.volumes:
             return steps.completed(replace(op, warnings=(f"damage was found: {finding}",)))
+        if data.backup.is_foreign:
+            return steps.aborted(op, f"the backup is damaged, so choose another one: {finding}")
         has_good = records.existing(tx.view, records.all_copies(tx.view, data.backup))
         what = "one copy of the backup" if has_good else "the backup"
         return steps.aborted(op, f"{what} is damaged, and 'pyswarm status' says what to do: {findings[0]}")

@@ -37,7 +37,8 @@ from pyswarm.common.types import (
     Task,
     User,
 )
-from pyswarm.common.types.backup_store import BackupStores
+from pyswarm.common.types.backup import Backup, ForeignBackup, Snapshot
+from pyswarm.common.types.backup_store import BackupStore, BackupStores
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.deployment import DeclaredNames
 from pyswarm.common.types.service import Canaries, ServiceExtras
@@ -82,8 +83,9 @@ def is_new(mark: object, number: int) -> bool:
 
 
 def fields_of_format(number: int) -> Iterator[tuple[str, set[str]]]:
-    # Every stored ``DeclaredNames`` has a value in its marked field, so the whole kind is new.
-    waiting: list[type[msgspec.Struct]] = [kind for kind in entry.KINDS.values() if kind is not DeclaredNames]
+    # Every stored object of these kinds has a value in a marked field, so the whole kind is new.
+    new_kinds = (DeclaredNames, ForeignBackup)
+    waiting: list[type[msgspec.Struct]] = [kind for kind in entry.KINDS.values() if kind not in new_kinds]
     seen = set(waiting)
     while waiting:
         kind = waiting.pop()
@@ -114,6 +116,8 @@ def test_every_field_that_the_previous_release_lacks_is_marked_with_the_new_form
     [
         (TEMPLATED, OLD),
         (DeclaredNames(id="shop", names=("db",)), NEW),
+        (ForeignBackup(id="old/b", backup=Backup(id="b", snapshot=Snapshot(id="0" * 64), is_foreign=True)), NEW),
+        (Cluster(id="c1", backup_stores=BackupStores(read_only=(BackupStore(name="old"),))), NEW),
         (Cluster(id="c1", manager_format=OLD), OLD),
         (Cluster(id="c1", manager_format=NEWEST_FORMAT), NEWEST_FORMAT),
         (Whole(one=NewPart(mode="old"), several=(NewPart(),)), OLD),

@@ -420,6 +420,7 @@ def add_store(site: Site, *, answer: str | None = None) -> str:
     statuses = [BackupStoreStatus(name="offsite")]
     with (
         mock.patch.object(BackupStoreControl, "_probe"),
+        mock.patch.object(BackupStoreControl, "_check_swarms"),
         mock.patch.object(site.world._servicer._owners[LIST_BACKUP_STORES], "_statuses", return_value=statuses),
         mock.patch("pyswarm.cli.commands.backup.store._is_terminal", return_value=answer is not None),
     ):

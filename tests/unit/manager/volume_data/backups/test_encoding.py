@@ -5,8 +5,8 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
-from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.backup import Backup, BackupSpec, ForeignBackup, Snapshot
+from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.volume import ExceededPause, Obstacle, Volume, VolumeSettings
 from pyswarm.manager.consensus.state import entry
@@ -39,3 +39,14 @@ def test_the_encoding_of_default_backups_has_not_changed() -> None:
     )
     encoded = bytes.fromhex(GOLDEN.with_name("default_backups_v4.hex").read_text())
     assert msgspec.msgpack.decode(encoded, type=tuple[Backup, Volume, ClusterExtras]) == stored
+
+
+READ_ONLY = (
+    BackupStores(read_only=(BackupStore(name="old", url="s3://host/bucket", recovery_key="key"),)),
+    ForeignBackup(id="old/b", backup=Backup("b", Snapshot(id="a" * 64), is_foreign=True)),
+)
+
+
+def test_the_encoding_of_a_read_only_store_has_not_changed() -> None:
+    encoded = bytes.fromhex(GOLDEN.with_name("read_only_store_v11.hex").read_text())
+    assert msgspec.msgpack.decode(encoded, type=tuple[BackupStores, ForeignBackup]) == READ_ONLY
