@@ -252,7 +252,9 @@ class Auditor(StoreLoop):
         there = [t for t in on_node if t.id != task.id and t.is_placed and not t.status.state.ended]
         limit = placement.max_replicas
         # An exchange under the same maximum adds no replica to a node that a canary may have filled.
-        is_exchange = any(t.id == task.replaces and t.spec.placement.max_replicas == limit for t in there)
+        is_exchange = any(
+            t.id == task.replaces and t.is_wanted and t.spec.placement.max_replicas == limit for t in there
+        )
         # It starts only after the task that it replaces has ended.
         there = [t for t in there if t.id != task.replaces]
         of_service = sum(1 for t in there if t.service_id == task.service_id and t.is_wanted)

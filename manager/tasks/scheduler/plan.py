@@ -378,7 +378,8 @@ def _place_on_predecessor(
     if predecessor is None or load is None or (needs_memory_cgroup and lacks_memory_cgroup(load.node.description)):
         return None
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
-    if predecessor.spec.placement.max_replicas == requirements.max_replicas:
+    is_counted = predecessor.is_wanted and not predecessor.status.state.ended
+    if is_counted and predecessor.spec.placement.max_replicas == requirements.max_replicas:
         # The exchange adds no replica to the node, which a canary with a higher limit may have filled since.
         requirements = msgspec.structs.replace(requirements, max_replicas=0)
     with snapshot.cluster.without(predecessor):

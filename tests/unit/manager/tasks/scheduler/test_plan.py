@@ -90,6 +90,21 @@ def test_tasks_that_ended_or_are_to_end_do_not_count() -> None:
     assert place([waiting("1")], cluster) == ["n1"]
 
 
+@pytest.mark.parametrize(
+    ("state", "desired", "is_placed"),
+    [("running", "running", True), ("running", "shutdown", False), ("failed", "running", False)],
+)
+def test_a_full_node_takes_a_successor_only_in_exchange_for_a_task_that_counts(
+    state: str, desired: str, is_placed: bool
+) -> None:
+    spec = TaskSpec(placement=Placement(max_replicas=1))
+    old = msgspec.structs.replace(on_node("a", "n1", state=state, spec=spec), desired_state=TaskState(desired))
+    new = msgspec.structs.replace(waiting("1", spec=spec), replaces=old.id)
+    cluster = ClusterLoad([node("n1")], [old, on_node("b", "n1")])
+    cluster.observe_successor(new, old)
+    assert (place([new], cluster) == ["n1"]) is is_placed
+
+
 def test_reservations_hold_until_a_task_has_ended() -> None:
     spec = needing(100)
     stopping = msgspec.structs.replace(on_node("a", "n1", spec=spec), desired_state=TaskState.SHUTDOWN)
