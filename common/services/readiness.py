@@ -41,7 +41,12 @@ def wanted_count(states: Sequence[ReplicaHealth], replicas: int | None) -> int:
     return max(len(states), 1) if replicas is None else replicas
 
 
+def awaited_count(states: Sequence[ReplicaHealth], replicas: int | None) -> int:
+    """Returns how many replicas a wait counts on: all wanted replicas that are not stranded, but at least one."""
+    wanted = wanted_count(states, replicas)
+    return max(wanted - states.count(ReplicaHealth.STRANDED), min(wanted, 1))
+
+
 def are_filled(states: Sequence[ReplicaHealth], replicas: int | None) -> bool:
     """Returns whether the replicas with these states meet rule 1. ``replicas`` is None for a global service."""
-    wanted = wanted_count(states, replicas)
-    return max(wanted - states.count(ReplicaHealth.STRANDED), min(wanted, 1)) <= filled_count(states) <= wanted
+    return awaited_count(states, replicas) <= filled_count(states) <= wanted_count(states, replicas)

@@ -24,7 +24,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "all-slots-stranded",
         "a service is not up before one of its replicas runs",
-        "are_filled",
+        "awaited_count",
         "min(wanted, 1)",
         "0",
         "waiting/test_health.py::test_a_stranded_replica_is_excused_only_while_another_replica_runs",

@@ -16,7 +16,7 @@ from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.current.deployed import deployed_services
 from pyswarm.cli.deploy.current.sidecars import owner_of, why_blocked
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
-from pyswarm.cli.deploy.waiting.health import wanted_count
+from pyswarm.cli.deploy.waiting.health import awaited_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
@@ -141,7 +141,7 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
     It is False for a stopped service, and for a job with a cron schedule between its runs. With ``index``, it is
     also False once that replica has such a task, or has ended for good.
     """
-    wanted, job = wanted_count(service, snapshot), is_job(mode_of(service["Spec"]))
+    wanted, job = awaited_count(service, snapshot), is_job(mode_of(service["Spec"]))
     newest = {slot_of(task): task for task in snapshot.current_tasks(service)}
     over = [task for task in newest.values() if reason_to_stay_ended(task) or (job and is_complete(task))]
     settled = [*over, *_running(service, snapshot, None)]

@@ -192,6 +192,11 @@ def wanted_count(service: Service, snapshot: ProjectSnapshot) -> int:
     return readiness.wanted_count([r.state for r in snapshot.replicas(service)], _replica_count(service))
 
 
+def awaited_count(service: Service, snapshot: ProjectSnapshot) -> int:
+    """Returns ``wanted_count`` without the stranded replicas, whose start is not waited for."""
+    return readiness.awaited_count([r.state for r in snapshot.replicas(service)], _replica_count(service))
+
+
 def has_health_check(task: Task) -> bool:
     """Returns whether the task's spec defines a health check. A health check of the image is not known here."""
     return bool(task["Spec"]["ContainerSpec"].get("Healthcheck", {}).get("Test", ["NONE"]) != ["NONE"])

@@ -513,7 +513,7 @@ class VersionWalk:
         if self._pending is None and rules.awaits_promotion(self._service()):
             self._is_over = True
             self._fail("rule 1: a restart or rotation waits for a promotion")
-        if self._has_room() and not result.is_ok:
+        if result.is_ok is None or (self._has_room() and not result.is_ok):
             self._fail("rule 3: a restart or rotation has not succeeded")
 
     # --- faults ---

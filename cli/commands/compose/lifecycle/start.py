@@ -17,13 +17,14 @@ from pyswarm.cli.deploy.applying.stopping import progress, request, stop_service
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, in_groups, with_dependencies
 from pyswarm.cli.deploy.current.sidecars import why_blocked
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
-from pyswarm.cli.deploy.waiting.health import is_complete_job, wanted_count
+from pyswarm.cli.deploy.waiting.health import awaited_count, is_complete_job
 from pyswarm.cli.deploy.waiting.watch import wait_for, wait_until_up
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import is_scheduled
+from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
 from pyswarm.cli.tasks.states import (
     exit_code_of,
     has_ended,
@@ -190,7 +191,7 @@ def _wait_until_started(client: Client, found: SelectedServices, names: list[str
         if is_scheduled(service):
             return True
         tasks = _started(service, snapshot, old)
-        needed = wanted_count(service, snapshot)
+        needed = awaited_count(service, snapshot)
         if is_job(mode_of(service["Spec"])):
             # The tasks of a job may run one after the other.
             needed = min(needed, 1)
@@ -199,7 +200,8 @@ def _wait_until_started(client: Client, found: SelectedServices, names: list[str
         progress(snapshot, tasks, "Started")
         return True
 
-    wait_for(client, found.project, found.snapshot, names, has_started)
+    last = wait_for(client, found.project, found.snapshot, names, has_started)
+    warn_of_unplaced(task for name in names for task in last.tasks_of(last.services[name]))
 
 
 def _started(service: Service, snapshot: ProjectSnapshot, old: Collection[str]) -> list[Task]:
@@ -217,4 +219,4 @@ def _is_ready(service: Service, snapshot: ProjectSnapshot) -> bool:
     if is_job(mode_of(service["Spec"])):
         return is_scheduled(service) or is_complete_job(service, snapshot)
     states = [replica.state for replica in snapshot.replicas(service)]
-    return states.count(ReplicaHealth.SERVING) >= wanted_count(service, snapshot)
+    return states.count(ReplicaHealth.SERVING) >= awaited_count(service, snapshot)

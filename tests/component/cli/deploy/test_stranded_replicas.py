@@ -68,3 +68,6 @@ def test_canaries_wait_and_are_promoted_beside_a_replica_that_has_no_node(tmp_pa
         assert "undo the update" not in " ".join(status.split())
         assert "app_web.1 still waits for a node" in run("compose promote")
         assert releases() == ["R=2", "R=2"]
+        serving = {task.id for task in world.store.view.tasks.values() if task.is_serving}
+        assert "app_web.1 still waits for a node" in run("compose restart")
+        assert not any(task.is_serving for task in world.store.view.tasks.values() if task.id in serving)
