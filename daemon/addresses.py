@@ -4,7 +4,7 @@ an interface, or nothing.
 
 import ipaddress
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.network.host_addresses import HostAddress, candidates, is_public
@@ -17,6 +17,10 @@ _EVERYWHERE = "0.0.0.0"  # noqa: S104 - unless the user chooses one interface
 _LAST_PORT = 65_535
 #: The ports of etcd, for its clients and its members, and of the metrics.
 _OTHER_PORTS = (2379, 2380, 9323)
+NOT_OF_THIS_HOST = (
+    "it is not an address of this host. Where a provider translates the public address (NAT), give the private "
+    "one; managers without a common network are not supported"
+)
 
 
 def host_addresses() -> tuple[HostAddress, ...]:
@@ -133,6 +137,29 @@ def choose_advertise_addr(
     raise InvalidArgument(
         f"could not choose an IP address to advertise since this system has multiple addresses {where} "
         f"({listing}) - specify one with --advertise-addr"
+    )
+
+
+def addr_to_announce(
+    wanted: str, present: str, own: Collection[str], found: Sequence[HostAddress], port: int
+) -> str:
+    """Returns the address that ``swarm advertise`` announces, which is always one of ``own``, all addresses of the
+    host. That is the address that ``wanted`` names, or else the manager's ``present`` address, or else the only
+    address in ``found``. Raises InvalidArgument if there is no such address.
+    """
+    if wanted:
+        addr = _resolve_addr_or_interface(wanted, found, "address", port, alone=False)
+        if addr not in own:
+            raise InvalidArgument(f'invalid address "{addr}": {NOT_OF_THIS_HOST}')
+        return addr
+    if present in own:
+        return present
+    if len(found) == 1:
+        return found[0].addr
+    others = " and ".join(f"{a.addr} on {a.interface}" for a in found) or "no other address that hosts can reach"
+    raise InvalidArgument(
+        f"this host no longer has {present}, and has {others}: name its new address with "
+        "'pyswarm swarm advertise ADDRESS'"
     )
 
 

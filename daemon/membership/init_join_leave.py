@@ -38,7 +38,7 @@ from pyswarm.common.system import strict_path
 from pyswarm.common.types import NetworkMap, timestamp
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
-    choose_advertise_addr,
+    addr_to_announce,
     host_addresses,
     port_of,
 )
@@ -71,6 +71,7 @@ from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership, load_membership
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.meta import is_set_up
+from pyswarm.overlay.api import own_addrs
 
 # The modules that start or restore a swarm import much of the manager. Most daemons never need them, so they are
 # imported where they are used.
@@ -369,11 +370,8 @@ class NodeService:
                 raise FailedPrecondition(
                     "This node is a worker: the managers learn of a new address automatically within seconds"
                 )
-            if addr:
-                port = port_of(membership.listen_addr)
-                addr = choose_advertise_addr(addr, host_addresses(), "address", port=port)
-                check_local_address(addr, "address")
-            addr = addr or present.advertise_addr
+            port = port_of(membership.listen_addr)
+            addr = addr_to_announce(addr, present.advertise_addr, own_addrs(), host_addresses(), port)
             try:
                 async with asyncio.timeout(READY_TIMEOUT_S):
                     await self._current.advertise(addr)

@@ -10,7 +10,7 @@ from typing import Literal, Protocol
 
 from pyswarm.agent.engine import EngineError
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.daemon.addresses import choose_data_path_addr, host_addresses
+from pyswarm.daemon.addresses import NOT_OF_THIS_HOST, choose_data_path_addr, host_addresses
 from pyswarm.overlay.host.datapath import uses_forwarder
 from pyswarm.overlay.wireguard.device import why_unavailable
 
@@ -67,10 +67,7 @@ def check_local_address(addr: str, option: str) -> None:
         try:
             probe.bind((addr, 0))
         except OSError as exc:
-            raise InvalidArgument(
-                f'invalid {option} "{addr}": it is not an address of this host. Where a provider translates the '
-                "public address (NAT), give the private one; managers without a common network are not supported"
-            ) from exc
+            raise InvalidArgument(f'invalid {option} "{addr}": {NOT_OF_THIS_HOST}') from exc
 
 
 def local_data_path_addr(wanted: str, advertised: str) -> str:

@@ -6,6 +6,7 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.network.host_addresses import HostAddress, candidates
 from pyswarm.common.types import HostRoute
 from pyswarm.daemon.addresses import (
+    addr_to_announce,
     check_listen_addr,
     choose_advertise_addr,
     choose_data_path_addr,
@@ -21,6 +22,18 @@ ETH1 = HostAddress("eth1", "198.51.100.1")
 
 def test_a_host_with_one_address_advertises_it() -> None:
     assert choose_advertise_addr("", [ETH0]) == "192.0.2.1"
+
+
+def test_swarm_advertise_announces_only_an_address_that_the_host_has() -> None:
+    both, lost = {ETH0.addr, ETH1.addr}, "203.0.113.1"
+    assert addr_to_announce("", ETH1.addr, both, [ETH0, ETH1], 2377) == ETH1.addr
+    assert addr_to_announce("", lost, {ETH0.addr}, [ETH0], 2377) == ETH0.addr
+    assert addr_to_announce("eth1", lost, both, [ETH0, ETH1], 2377) == ETH1.addr
+    for found in ([], [ETH0, ETH1]):
+        with pytest.raises(InvalidArgument, match=f"no longer has {lost}.*'pyswarm swarm advertise ADDRESS'"):
+            addr_to_announce("", lost, both, found, 2377)
+    with pytest.raises(InvalidArgument, match="it is not an address of this host"):
+        addr_to_announce(lost, lost, both, [ETH0, ETH1], 2377)
 
 
 def test_a_host_with_several_addresses_asks_for_advertise_addr_as_docker_does() -> None:
