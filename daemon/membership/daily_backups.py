@@ -90,15 +90,24 @@ def after_leaving(backups: DailyBackups, *, may_be_last: bool, is_demoted: bool 
 
 def opened_with_own_key(content: bytes, data_dir: Path, volumes_dir: Path) -> bytes:
     """Returns a backup of a swarm in clear text. Raises InvalidArgument with the cause ``NEEDS_KEY`` if the backup
-    is encrypted, and this host has no key that opens it. It blocks.
+    is encrypted and this host has no key for its swarm, and without that cause if the key fails. It blocks.
     """
     header = encryption_header_of(content)
     if header is None:
         return content
+    key = ""
     try:
         # The ID comes from the file, and becomes a part of a path.
         if header.cluster_id.isalnum():
-            return decrypt_backup(content, DailyBackups(data_dir, volumes_dir, header.cluster_id).recovery_key())
-    except (OSError, InvalidArgument) as exc:
-        log.info("this host has no key that opens the backup", reason=str(exc))
-    raise InvalidArgument("this is encrypted: 'pyswarm swarm restore' opens it", ErrorCause.NEEDS_KEY)
+            key = DailyBackups(data_dir, volumes_dir, header.cluster_id).recovery_key()
+    except OSError as exc:
+        log.info("cannot read this host's key for the backup", reason=str(exc))
+    if not key:
+        raise InvalidArgument("this is encrypted: 'pyswarm swarm restore' opens it", ErrorCause.NEEDS_KEY)
+    try:
+        return decrypt_backup(content, key)
+    except InvalidArgument as exc:
+        raise InvalidArgument(
+            "the backup is cut off or corrupt, as this host's recovery key of that swarm does not open it: "
+            "use another backup, or give another key with --recovery-key-file"
+        ) from exc

@@ -116,6 +116,12 @@ def test_only_the_host_with_the_key_opens_a_file_also_after_it_has_left(keyed: H
         assert ErrorCause.NEEDS_KEY in causes_of(refusal.value)
 
 
+def test_a_file_that_is_cut_off_is_not_said_to_need_the_key(keyed: Host) -> None:
+    with pytest.raises(InvalidArgument, match="cut off or corrupt") as refusal:
+        keyed.open(keyed.file.read_bytes()[:-20])
+    assert ErrorCause.NEEDS_KEY not in causes_of(refusal.value)
+
+
 def test_a_demoted_host_keeps_the_key_and_clear_text_only_until_another_manager_has_a_backup(keyed: Host) -> None:
     clear = keyed.write("swarm-20200102-030000.backup", clear_backup())
     assert keyed.tell(is_worker=False, is_elsewhere=True).has_backup
