@@ -111,7 +111,7 @@ def test_a_host_that_joins_again_gets_its_slot_back_and_an_admin_may_choose_anot
     cluster.lab.docker("h1", "volume", "create", "data")
     assert f"pyswarm volume adopt h1/data {slot}" in pyswarm(cluster, "service", "why", slot)
     refused = cluster.lab.sh("h1", "pyswarm", "volume", "adopt", "h1/data", slot, check=False)
-    assert "h1 does not meet the constraints of db" in refused.stderr
+    assert "h1 does not meet the constraint node.role==worker of db" in refused.stderr
     assert places(cluster) == before
     pyswarm(cluster, "service", "update", "--quiet", "--constraint-rm", "node.role==worker", "db")
     pyswarm(cluster, "volume", "adopt", "h1/data", slot)

@@ -24,6 +24,7 @@ from pyswarm.common.causes import Caused, NodeCause
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState, TaskState
+from pyswarm.common.types.timeline import TimelineEntry, TimelineKind
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.consensus.raft import RaftStorageError
 from pyswarm.manager.consensus.raft.disk import Disk
@@ -132,6 +133,7 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
                 tx.update(replace(tx.view.cluster, restored_at=tx.now))
             _date_paths_of_unstarted_tasks(tx)
         mark_restored(tx)
+        tx.add_to_timeline(_timeline_entry(order, tx.view.nodes.display_name(node_id), tx.now))
         cluster = tx.view.cluster
         if cluster is not None:
             plan = decode_plan(cluster.etcd_plan)
@@ -141,6 +143,18 @@ async def carry_out(store: Store, path: Path, node_id: str, manager_addr: str) -
     await store.update(build, reason="force new cluster")
     remove_durably(path)
     log.warning("this is the swarm's only manager now; promote nodes to have more", node=node_id)
+
+
+def _timeline_entry(order: RescueOrder, manager_name: str, now: datetime) -> TimelineEntry:
+    what = "Restored from a backup" if order.restored else "Recovered with --force-new-cluster"
+    return TimelineEntry(
+        id=f"rescue/{order.id}",
+        kind=TimelineKind.RECOVERY,
+        type="swarm",
+        text=f"{what}, with {manager_name} as its only manager",
+        at=now,
+        nodes=(manager_name,),
+    )
 
 
 def _demoted(node: Node, order: RescueOrder, now: datetime) -> Node:

@@ -32,7 +32,12 @@ from pyswarm.manager.resources.volume_records.naming import (
     display_name,
     largest_first,
 )
-from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
+from pyswarm.manager.resources.volume_records.stranded import (
+    down_since,
+    is_missing_since_restore,
+    is_needed,
+    rejoined_as,
+)
 from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.keeping import redundancy
@@ -159,6 +164,11 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     cause = "The managers get no heartbeats from it." if status.cause is NodeCause.SILENT else ""
     if has_left:
         cause, remedy = "It has left the swarm.", "Join the host again."
+    elif is_missing_since_restore(node):
+        remedy = (
+            "If the host has survived, join it with the command from 'pyswarm swarm join-token'. "
+            "A former manager needs 'pyswarm swarm leave --force' first."
+        )
     elif reads := reported_format(node.description):
         try:
             previous_release.require_supported(name, reads)
@@ -168,8 +178,8 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     advice, commands = _advice_if_gone(view, ref, stranded, plan, is_manager=is_manager)
     since, last_resort = down_since(view, node), f"Only if the host is gone for good, {advice}."
     if rejoined_as(view, name, since) is not None:
-        cause += " Its host has joined again as a new node."
-        remedy, last_resort = "Remove the old node.", ""
+        cause += " A new node has joined under its hostname."
+        remedy, last_resort = "If that is the same host, or replaces it, remove the old node.", ""
         if stranded:
             remedy = "If the host still has the data, 'pyswarm service why' shows how to use that data."
             last_resort = f"Only if the old node's data is gone for good, {advice}."
@@ -214,6 +224,8 @@ def _advice_if_gone(
     with data, and ``plan`` says what can continue without it, if that is known.
     """
     if plan is None and any(newest_copy(view, volume) for volume in stranded):
+        if is_missing_since_restore(view.nodes.find(ref)):
+            return Advice("restore its volumes from their backups", (command_line("pyswarm backup recover", ref),))
         return Advice("see what can continue without it", (command_line("pyswarm node failover --dry-run", ref),))
     advice = advice_for(view, plan) if plan is not None else None
     if advice is not None and advice.commands:

@@ -14,7 +14,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.dataset import CURRENT, DataCondition, Dataset, RecoveryCopy, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
 from pyswarm.manager.resources.volume_records.states import set_aside_of
-from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_missing_since_restore
 
 
 def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy | None:
@@ -130,7 +130,9 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
             else:
                 what = f"give up {lost}, which has no copy, with {removal} and then {what}"
         command = node_failover_command(view, volume)
-        if not command and (move := _move_before_node_failover(view, volume)):
+        if copy.backup is not None and is_missing_since_restore(view.nodes.get(volume.node_id)):
+            command = recovery_command(view, volume, copy)
+        elif not command and (move := _move_before_node_failover(view, volume)):
             what = f"bring its volumes together with {in_quotes(move)} and then {what}"
             command = command_line("pyswarm node failover", volume.node_id)
         ways.append((what, command or recovery_command(view, volume, copy)))

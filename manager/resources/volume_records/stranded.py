@@ -46,9 +46,14 @@ def last_seen_at(view: View, volume: Volume) -> datetime:
     return down_since(view, view.nodes.find(volume.node_id))
 
 
+def is_missing_since_restore(node: Node | None) -> bool:
+    """Returns whether a node counts as lost with the swarm's managers, and has not reported since the restore."""
+    return node is not None and node.status.cause is NodeCause.NOT_RESTORED
+
+
 def down_since(view: View, node: Node) -> datetime:
     """Returns until when a node whose agent no longer reports is known to have run."""
-    if node.status.cause is NodeCause.NOT_RESTORED:
+    if is_missing_since_restore(node):
         # The node's status has the time of the swarm's restore, and its host may have left long before that.
         started = (task.status.running_since for task in view.tasks.by_node(node.id))
         return max(filter(None, started), default=node.created_at)

@@ -1,10 +1,11 @@
 """Judges nodes for the tasks of one service: which tasks may stay, which must leave, where new ones may go."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.services.service_versions import ServiceVersion, versions_of
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, Service, Task, TaskState
 from pyswarm.manager.resources.volume_records.lasting_data import runs_database
 from pyswarm.manager.resources.volume_records.mounts import keeps_data
@@ -18,6 +19,11 @@ from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
 _NOTHING = Resources()
+
+
+def named_constraints(texts: Sequence[str]) -> str:
+    """Returns constraints as a part of a sentence, such as ``the constraint node.labels.disk==ssd``."""
+    return f"the constraint{'s' if len(texts) > 1 else ''} {abridged([excerpt(text) for text in texts])}"
 
 
 class Fitness:
@@ -64,11 +70,22 @@ class Fitness:
 
         The text is meant to follow the node's name in a sentence.
         """
-        if not self.meets_constraints(node):
-            return f"does not meet the constraints of {self._service.spec.name}"
+        if unmet := self.unmet_constraints([node]):
+            return f"does not meet {named_constraints(unmet)} of {self._service.spec.name}"
         return (
             "" if self._runs_image(node) else f"has another platform than the image of {self._service.spec.name}"
         )
+
+    def unmet_constraints(self, nodes: Collection[Node]) -> list[str]:
+        """Returns the constraints that keep the service off all these nodes: those that none of the nodes meets,
+        or else all that some node fails. The result is empty if a node meets all constraints.
+        """
+        if any(map(self.meets_constraints, nodes)):
+            return []
+        if self._constraints is None:
+            return list(self._placement.constraints)
+        never_met = [c.text for c in self._constraints if not any(map(c.matches, nodes))]
+        return never_met or [c.text for c in self._constraints if not all(map(c.matches, nodes))]
 
     def _runs_image(self, node: Node) -> bool:
         """Returns whether the node's platform can run the service's image.

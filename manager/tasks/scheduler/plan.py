@@ -458,14 +458,23 @@ def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Scheduler
     The message says what ties the task, and which filters rule that node out, apart from the filter for nodes that
     are down, paused or drained. Without such an explanation, it lists the filters' causes for all nodes.
     """
-    loads = snapshot.cluster.loads
-    reason = snapshot.data_reason(task)
-    filters = NodeFilters(requirements, snapshot.policy)
-    if not reason:
-        return explain_all(filters, loads.values())
+    if causes := causes_of_tied_task(task, requirements, snapshot):
+        return no_suitable_node(causes)
+    return explain_all(NodeFilters(requirements, snapshot.policy), snapshot.cluster.loads.values())
+
+
+def causes_of_tied_task(task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> list[str]:
+    """Returns what ties a task to a node, and then what rules that node out, unless the node is only down, paused
+    or drained. The result is empty if nothing ties the task, or if the tie does not matter because no node at all
+    meets the task's constraints or has its image's platform.
+    """
+    loads, filters = snapshot.cluster.loads, NodeFilters(requirements, snapshot.policy)
     failed = {filters.failed(loads[node_id]) for node_id in requirements.data_nodes or () if node_id in loads}
-    others = [f.explain(1) for f in failed if f is not None and not isinstance(f, ReadyFilter)]
-    return no_suitable_node([reason, *others])
+    obstacles = [f for f in filters.in_order if f in failed and not isinstance(f, ReadyFilter)]
+    if any(f.selects_nodes and not any(map(f.check, loads.values())) for f in obstacles):
+        return []
+    reason = snapshot.data_reason(task)
+    return [reason, *(f.explain(1) for f in obstacles)] if reason else []
 
 
 def _assign(

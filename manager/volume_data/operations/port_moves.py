@@ -18,6 +18,7 @@ from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot, groups_in
 from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
+from pyswarm.manager.volume_data.operations.matching import require_matching
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 
 
@@ -64,10 +65,13 @@ def new_port_host(
         is_apart = node.id not in preferred_ids
         return is_closed, is_apart, ignores_memory_limits(group, node), tasks, node.description.hostname
 
+    others = (node for node in view.nodes.values() if node.id != old_node_id and not is_gone(view, node.id))
+    try:
+        matching = require_matching(group.services.values(), sorted(others, key=rank))
+    except Refusal as exc:
+        return LossObstacle(cause=exc.obstacle, remedy=exc.remedy)
     problems = []
-    for node in sorted(view.nodes.values(), key=rank):
-        if node.id == old_node_id or is_gone(view, node.id):
-            continue
+    for node in matching:
         problem = _why_unfit(group, node, capacity) or check(group, node)
         if problem is None:
             return node

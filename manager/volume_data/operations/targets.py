@@ -7,16 +7,14 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from pyswarm.common.command_lines import quoted_command
-from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, Refusal
-from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume
+from pyswarm.common.types import Node, NodeAvailability, NodeState, Task, Volume
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.copies import move_by_hand
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of, why_left_behind
-from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
@@ -26,6 +24,7 @@ from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement, plan_placements
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of
 from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
+from pyswarm.manager.volume_data.operations.matching import require_matching
 from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import require_reported, running_on
 
@@ -123,26 +122,13 @@ def require_open(group: Group, node: Node) -> None:
     """Raises Refusal if a service of the group could not start tasks on the node, as it does not match
     the service or takes no new tasks. A move there would stop the tasks for nothing.
     """
+    require_matching(group.services.values(), [node])
     for service in group.services.values():
-        if (fitness := Fitness(service, {})).is_open(node):
-            continue
-        hostname, name = node.description.hostname, service.spec.name
-        if mismatch := fitness.mismatch(node):
-            remedy = "choose another node" if fitness.meets_constraints(node) else _remedy(service)
-            raise Refusal(f"{hostname} {mismatch}", remedy)
-        raise Refusal(
-            f"{hostname} takes no new tasks, so {name} could not start there",
-            f"run {quoted_command('pyswarm node update --availability active', node.id)} first",
-        )
-
-
-def _remedy(service: Service) -> str:
-    added = service.spec.labels.get(HOST_LABEL)
-    if added not in service.spec.task_template.placement.constraints:
-        return "change them first"
-    return inclusion(service) or (
-        f"'pyswarm compose up' has added {added}, and removes it unless a path or tmpfs of that host is used"
-    )
+        if not Fitness(service, {}).is_open(node):
+            raise Refusal(
+                f"{node.description.hostname} takes no new tasks, so {service.spec.name} could not start there",
+                f"run {quoted_command('pyswarm node update --availability active', node.id)} first",
+            )
 
 
 def require_movable(view: View, group: Group) -> None:
@@ -193,13 +179,27 @@ def best_target(view: View, group: Group, excluded: Container[str] = ()) -> Node
         tasks = sum(task.is_wanted for task in view.tasks.by_node(node.id))
         return node.id not in holders, node.id not in standbys, tasks, node.id
 
-    reason = "there is no other active node"
-    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
-    for node in sorted((n for n in active if n.id != first.node_id and n.id not in excluded), key=rank):
+    refused = f"no node can take volume {first.spec.name}"
+    others = [node for node in view.nodes.values() if node.id != first.node_id and node.id not in excluded]
+    if not any(map(_is_active, others)):
+        raise FailedPrecondition(f"{refused}: there is no other active node")
+    try:
+        matching = require_matching(group.services.values(), sorted(others, key=rank))
+    except Refusal as exc:
+        raise FailedPrecondition(f"{refused}: {exc}") from exc
+    reasons = []
+    # If only drained or paused nodes match the services, the refusal says how to activate one.
+    for node in list(filter(_is_active, matching)) or matching:
         try:
             require_target(view, group, node)
         except (AlreadyExists, FailedPrecondition) as exc:
-            reason = str(exc)
+            reasons.append((node.status.is_away, str(exc)))
         else:
             return node
-    raise FailedPrecondition(f"no node can take volume {first.spec.name}: {reason}")
+    # The obstacle on a host that is up is the easiest to remove.
+    _, reason = min(reasons, key=lambda found: found[0])
+    raise FailedPrecondition(f"{refused}: {reason}")
+
+
+def _is_active(node: Node) -> bool:
+    return node.spec.availability is NodeAvailability.ACTIVE

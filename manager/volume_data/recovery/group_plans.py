@@ -52,6 +52,7 @@ from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
 from pyswarm.manager.volume_data.backups import large, rates, records
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations import failover
+from pyswarm.manager.volume_data.operations.matching import require_matching
 from pyswarm.manager.volume_data.operations.replicas import copy_age_s
 from pyswarm.manager.volume_data.operations.restorability import (
     PathReports,
@@ -379,7 +380,12 @@ class GroupPlanner:
             )
         refusals: list[LossObstacle] = []
         full: list[tuple[Node, str]] = []
-        for node in self._ranked_targets(group, lost, required or self._present_ids):
+        ranked = self._ranked_targets(group, lost, required or self._present_ids)
+        try:
+            matching = require_matching(group.services.values(), ranked)
+        except Refusal as exc:
+            return LossObstacle(cause=exc.obstacle, remedy=exc.remedy)
+        for node in matching:
             if (refusal := self._refusal(node, group, lost)) is not None:
                 refusals.append(refusal)
             elif obstacle := self.capacity.obstacle(group, node.id):

@@ -53,9 +53,10 @@ from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import down_since
 from pyswarm.manager.tasks.images.holders import holders, is_local
-from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness, named_constraints
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
+from pyswarm.manager.volume_data.operations.matching import constraint_remedy
 from pyswarm.manager.volume_data.operations.port_moves import is_held_on, labelled_groups, new_port_host
 from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
@@ -426,9 +427,9 @@ class LossPlanner:
             paths = abridged([mount.source for mount in unrecorded_binds(service)] or ["a path or tmpfs"])
             cause = f"'pyswarm compose up' keeps it on this host, as it mounts {paths}"
             return LossObstacle(cause=cause, remedy=inclusion(service) or "use a named volume instead")
+        unmet = fitness.unmet_constraints(others)
         return LossObstacle(
-            cause="no other host meets its constraints",
-            remedy="change the constraints, or label another host to meet them",
+            cause=f"no other host meets {named_constraints(unmet)}", remedy=constraint_remedy(unmet)
         )
 
     def _why_unfit(self, service: Service, node_id: str) -> LossObstacle | None:

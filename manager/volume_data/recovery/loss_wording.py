@@ -22,6 +22,7 @@ from pyswarm.common.types.host_loss import (
 from pyswarm.common.values.sizes import human_size
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.mismatches import restore_warnings
+from pyswarm.manager.resources.volume_records.stranded import is_missing_since_restore
 from pyswarm.manager.volume_data.changed_secrets import secret_warnings
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
 
@@ -392,6 +393,13 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     caveats = "; ".join(_caveats(plan))
     aside = f". Note that {caveats}" if caveats else ""
     movable = [group for group in plan.groups if group.problem is None and not group.is_automatic]
+    sources = {volume.source for group in plan.groups for volume in group.volumes}
+    if is_missing_since_restore(view.nodes.get(plan.node_id)) and "backup" in sources and "standby" not in sources:
+        text = (
+            "restore its volumes from their backups, which loses the later writes and removes the node. "
+            "First join the new hosts, and give them the labels that placement constraints need"
+        )
+        return Advice(text, (command_line("pyswarm backup recover", ref),))
     if movable or any(service.outcome is LossOutcome.FAILOVER for service in plan.services):
         commands = (command_line("pyswarm node failover", ref),)
         return Advice(_failover_phrase(view, plan, movable) + aside, commands)

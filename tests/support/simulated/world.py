@@ -360,13 +360,14 @@ class World:
         self._terms_of_backups[backup] = self._network.raft.term
         return backup
 
-    async def restore_swarm(self, backup: bytes) -> None:
+    async def restore_swarm(self, backup: bytes, *, hosts_lost: bool = False) -> None:
         """Does what ``swarm restore`` does on m1. Hosts that have joined since are no members any more."""
         await self._leader.stop()
         self.store.restore(backup, self._proposer.index)
         self._network.raft.term = self._terms_of_backups.get(backup, 0) + _TERMS_SKIPPED_BY_RESTORE
         order = self._folder / "force-new-cluster"
-        order.write_bytes(msgspec.msgpack.encode(rescue.RescueOrder(ids.new_id(), _MANAGER_ADDR, restored=True)))
+        asked = rescue.RescueOrder(ids.new_id(), _MANAGER_ADDR, restored=True, hosts_lost=hosts_lost)
+        order.write_bytes(msgspec.msgpack.encode(asked))
         await rescue.carry_out(self.store, order, self.manager.node_id, f"{_MANAGER_ADDR}:2377")
         for host in self.hosts:
             host.is_up &= self.is_member(host)

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.labels import SPARED_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, Refusal
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import StreamEnd
@@ -35,6 +35,7 @@ from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.matching import require_matching
 from pyswarm.manager.volume_data.operations.restorability import (
     PathReports,
     RestoreRefusal,
@@ -153,7 +154,12 @@ def _node_for(
     group = group_of(view, volume)
     chosen = named or shared
     reasons: list[str] = []
-    candidates = candidate_nodes(view, volume) if chosen is None else [chosen]
+    try:
+        candidates = require_matching(
+            group.services.values(), [chosen] if chosen else candidate_nodes(view, volume)
+        )
+    except Refusal as exc:
+        candidates, reasons = [], [str(exc)]
     for node in candidates:
         try:
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id:

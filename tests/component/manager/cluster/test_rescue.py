@@ -111,6 +111,8 @@ async def test_the_addresses_of_lost_workers_are_free_at_once(path: Path) -> Non
     path.write_bytes(msgspec.msgpack.encode(msgspec.structs.replace(ORDER, restored=True, hosts_lost=True)))
     await carry_out(store, path, "m1", "192.0.2.9:2377")
     assert {node.id for node in store.view.nodes.values() if node.status.is_away} == {"m2", "m3", "w1"}
+    (entry,) = (entry for entry in store.timeline.entries() if entry.type == "swarm")
+    assert (entry.kind, entry.text) == ("recovery", "Restored from a backup, with m1 as its only manager")
 
 
 async def test_a_restore_completes_the_backup_without_a_record_and_aborts_other_operations(

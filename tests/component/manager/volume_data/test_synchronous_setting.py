@@ -193,7 +193,7 @@ def test_a_label_is_checked_against_the_constraints_that_come_with_it(user: User
     pinned = {"deploy": {"placement": {"constraints": [f"node.hostname=={user.primary.name}"]}}}
     user.write_project(pinned, data=SYNC)
     output = user.refused("compose up -d")
-    assert output.count("does not meet the constraints of app_db") == 1
+    assert output.count(f"does not meet the constraint node.hostname=={user.primary.name} of app_db") == 1
     assert "Updating" not in output
 
     user.up(pinned, data=SIZED)

@@ -79,7 +79,7 @@ def test_a_recovery_that_constraints_have_prevented_can_be_repeated(world: World
     refused = world.pyswarm(*command.split(), lost.node_id)
     world.wait(20)
     assert not refused.is_ok
-    assert "h2 does not meet the constraints of cron" in refused.output
+    assert "no other host that suits cron meets the constraint node.hostname==h2 of db" in refused.output
     assert {volume.id for volume in world.store.view.volumes.values()} == volume_ids
     assert not any(host.volumes for host in world.hosts if host.is_up)
 

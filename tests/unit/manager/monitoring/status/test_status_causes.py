@@ -160,8 +160,9 @@ def test_a_host_that_has_joined_again_is_not_told_to_join() -> None:
     )
     new = replace(node("h3"), created_at=ago(50))
     (problem,) = status_of(old, new).problems
-    assert problem.cause == "It has left the swarm. Its host has joined again as a new node."
-    assert (problem.remedy, problem.commands) == ("Remove the old node.", ("pyswarm node rm old",))
+    assert problem.cause == "It has left the swarm. A new node has joined under its hostname."
+    assert problem.remedy == "If that is the same host, or replaces it, remove the old node."
+    assert problem.commands == ("pyswarm node rm old",)
     (problem,) = status_of(old, new, volume("old")).problems
     assert problem.remedy == "If the host still has the data, 'pyswarm service why' shows how to use that data."
     assert problem.last_resort.startswith("Only if the old node's data is gone for good")

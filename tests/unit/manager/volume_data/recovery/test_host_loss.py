@@ -191,11 +191,9 @@ def test_an_older_backup_does_not_replace_a_standby_whose_host_is_full() -> None
 def test_constraints_block_with_and_without_data() -> None:
     db, web = service("db", "data", on="h1"), service("web", on="h1")
     found = texts(*running(db, "h1"), *running(web, "h1"), volume("data", db), backup("data"))
-    assert found["db"] == "cannot continue: h2 does not meet the constraints of db; change them first"
-    assert (
-        found["web"] == "cannot continue: no other host meets its constraints; "
-        "change the constraints, or label another host to meet them"
-    )
+    cause, remedy = "no other host meets the constraint node.hostname==h1", "change the service's constraints"
+    assert found["db"] == f"cannot continue: {cause} of db; {remedy}"
+    assert found["web"] == f"cannot continue: {cause}; {remedy}"
 
 
 def test_a_replica_whose_port_is_taken_everywhere_leaves_the_others() -> None:
@@ -382,7 +380,7 @@ def test_a_failover_is_advised_only_to_the_services_that_it_helps() -> None:
         f"db elsewhere from backups. That loses up to 40 minutes of writes to data{CUT_OFF}. "
         "Note that web cannot continue"
     )
-    assert service_advice(view, plan, "web").endswith("change the constraints, or label another host to meet them")
+    assert service_advice(view, plan, "web").endswith("node.hostname==h1; change the service's constraints")
 
 
 def test_the_loss_counts_the_time_since_the_host_went_down() -> None:
