@@ -13,12 +13,13 @@ import shutil
 import signal
 import socket
 import subprocess
-from collections.abc import Callable, Iterable, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import IO, NamedTuple, cast
 
 from pyswarm.common.runtime.asyncio_tasks import uninterrupted
+from pyswarm.common.runtime.lasting import Lasting
 from pyswarm.common.runtime.readable import until_readable
 from pyswarm.common.system import linux_calls
 from pyswarm.common.system.programs import find_program
@@ -28,6 +29,7 @@ from pyswarm.overlay.ipv6 import tcp_relay
 from pyswarm.overlay.ipv6.admission import set_admission
 from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.udp_control import UdpControl
+from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.types.names import OWN_RELAY_TARGET, RELAY_TARGET
 from pyswarm.overlay.types.proxy import RELAY_UID
 
@@ -40,6 +42,7 @@ _ENGINE_DIRECTORIES = "/usr/local/libexec/docker:/usr/libexec/docker:/usr/local/
 _LAUNCHER = 'echo $$ >&0; ulimit -n 1048576 2>/dev/null; exec "$@" 3>&1 >/dev/null 2>&1'
 _LISTENS = b"0\n"
 _START_TIMEOUT_S = 20.0
+_HUNG_S = 20.0
 _READ_BYTES = 4096
 _MAX_REASON_CHARS = 200
 _IN_USE = "another program listens there"
@@ -81,6 +84,7 @@ class RelayProcesses:
         self._on_crash = on_crash
         self._relays: dict[RelayPort, _Relay] = {}
         self._stopping: set[RelayPort] = set()
+        self._waiting = Lasting[tuple[RelayPort, frozenset[str]]](_HUNG_S)
         self._udp = UdpControl(self._directory)
         #: Whether each port's socket takes only admitted clients, where that is known.
         self._is_restricted: dict[RelayPort, bool] = {}
@@ -96,7 +100,7 @@ class RelayProcesses:
     @property
     def own_listeners(self) -> dict[int, int]:
         """For each TCP port with a relay for the host's own connections, that relay's port on ``::1``."""
-        return {relay.number: int(relay.protocol.removeprefix(_OWN)) for relay in self._own_relays()}
+        return {relay.number: _listener_of(relay) for relay in self._own_relays()}
 
     def _own_relays(self) -> list[RelayPort]:
         return [relay for relay in self._relays if relay.protocol.startswith(_OWN)]
@@ -194,6 +198,17 @@ class RelayProcesses:
         with ExitStack() as opened:
             processes = {port: (relay.pid, _duplicate_pidfd(relay, opened)) for port, relay in relays.items()}
             return await uninterrupted(asyncio.to_thread(_end_idle_connections, processes, max_connections))
+
+    async def end_hung(self, now_s: float) -> list[RelayPort]:
+        """Kills the TCP relays that have left connections waiting for ``_HUNG_S``, and have accepted and closed
+        none in that time. Returns their ports.
+        """
+        listeners = {_listener_of(port): (port, relay.pid) for port, relay in self._relays.items()}
+        listeners.pop(_ALL_UDP.number, None)
+        waiting = await asyncio.to_thread(_with_waiting_connections, listeners) if listeners else []
+        hung = [port for port, _ in self._waiting.note(waiting, now_s)]
+        await self.stop(hung)
+        return hung
 
     async def stop(self, ports: Iterable[RelayPort]) -> None:
         """Stops relaying these ports, which cuts their connections, and returns once the ports are free."""
@@ -371,6 +386,26 @@ def _duplicate_pidfd(relay: _Relay, opened: ExitStack) -> int:
     pidfd = os.dup(relay.pidfd)
     opened.callback(os.close, pidfd)
     return pidfd
+
+
+def _listener_of(port: RelayPort) -> int:
+    """Returns the number of the port on which a relay listens."""
+    return int(port.protocol.removeprefix(_OWN)) if port.protocol.startswith(_OWN) else port.number
+
+
+def _with_waiting_connections(
+    relays: Mapping[int, tuple[RelayPort, int]],
+) -> list[tuple[RelayPort, frozenset[str]]]:
+    """Returns the port and the open files of each TCP relay that has connections to accept. ``relays`` has the
+    port and the id of each relay, by the number on which it listens. Blocking.
+    """
+    found = []
+    with suppress(OSError, OverlayError):  # The kernel cannot be asked, or a relay has just ended.
+        for listener in tcp_listeners(socket.AF_INET6):
+            if listener.waiting and listener.uid == RELAY_UID and listener.port in relays:
+                port, pid = relays[listener.port]
+                found.append((port, tcp_relay.open_files(pid)))
+    return found
 
 
 def _end_idle_connections(

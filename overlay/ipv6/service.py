@@ -121,6 +121,8 @@ class Ipv6Relays(OverlayPart):
                 OverlayState(services=services), lambda state: (wanted_ports(state), ports_with_allowlist(state))
             )
             await self._processes.refresh()
+            for port in await self._processes.end_hung(self._clock.monotonic()):
+                log.warning("the IPv6 relay of a published port hangs: replacing it", port=port.number)
             await self._restrict_relays()
             plan = plan_relays(wanted=self._wanted, in_mesh=self._in_mesh, running=self._processes.running)
             await self._processes.stop(plan.stop)

@@ -42,6 +42,17 @@ def restrict_sockets(pid: int, pidfd: int, *, is_restricted: bool) -> None:
             set_admission(sock, is_restricted=is_restricted)
 
 
+def open_files(pid: int) -> frozenset[str]:
+    """Returns the names of the relay's open files, which change with each connection that it accepts or closes.
+    Blocking. Raises OSError.
+    """
+    names = set()
+    for fd in _descriptors(pid):
+        with suppress(FileNotFoundError):
+            names.add(os.readlink(f"/proc/{pid}/fd/{fd}"))
+    return frozenset(names)
+
+
 def end_idle_connections(pid: int, pidfd: int, max_connections: int) -> int:
     """Ends the relay's connections beyond ``max_connections``, those first that have been idle longest. Returns
     their number. Blocking. Raises OSError.

@@ -18,8 +18,8 @@ _SO_COOKIE = 57  # missing in the socket module
 _ESTABLISHED, _LISTEN = 1 << 1, 1 << 10
 #: A request has the address family, the protocol, the states, and a socket's ID, in which zeros mean any.
 _REQUEST = struct.Struct("=BBxxI48s")
-#: An answer has the socket's ID, its owner and its inode.
-_ANSWER = struct.Struct("=4x48s12xII")
+#: An answer has the socket's ID, the length of its receive queue, its owner and its inode.
+_ANSWER = struct.Struct("=4x48s4xI4xII")
 #: The ID of an IPv4 socket has the local and the peer's port, the local and the peer's address, and the cookie: a
 #: number that the kernel gives to no other socket.
 _SOCKET_ID = struct.Struct("!HH4s12x4s12x4x8s")
@@ -34,6 +34,8 @@ class TcpListener(NamedTuple):
     port: int
     uid: int
     inode: int
+    #: How many connections wait to be accepted.
+    waiting: int = 0
 
 
 class TcpConnection(NamedTuple):
@@ -52,10 +54,10 @@ def tcp_listeners(family: int) -> list[TcpListener]:
     """Returns the listening TCP sockets of one address family, in the network namespace of the calling thread.
     Raises OSError where the kernel cannot be asked."""
     listeners = []
-    for socket_id, uid, inode in _dump(family, _LISTEN):
+    for socket_id, waiting, uid, inode in _dump(family, _LISTEN):
         port, _, addr, _, _ = _SOCKET_ID.unpack(socket_id)
         addr_text = rtnetlink.addr_text(addr) if family == socket.AF_INET else ""
-        listeners.append(TcpListener(addr_text, port, uid, inode))
+        listeners.append(TcpListener(addr_text, port, uid, inode, waiting))
     return listeners
 
 
@@ -64,7 +66,7 @@ def tcp_connections(uid: int) -> list[TcpConnection]:
     of the calling thread. Raises OSError where the kernel cannot be asked.
     """
     connections = []
-    for socket_id, owner, _ in _dump(socket.AF_INET, _ESTABLISHED):
+    for socket_id, _, owner, _ in _dump(socket.AF_INET, _ESTABLISHED):
         if owner == uid:
             local_port, peer_port, local, peer, _ = _SOCKET_ID.unpack(socket_id)
             local_addr, peer_addr = rtnetlink.addr_text(local), rtnetlink.addr_text(peer)
@@ -96,8 +98,10 @@ def can_abort_connections() -> bool:
         return False
 
 
-def _dump(family: int, states: int) -> list[tuple[bytes, int, int]]:
-    """Returns the ID, the owner and the inode of each TCP socket that is in one of these states."""
+def _dump(family: int, states: int) -> list[tuple[bytes, int, int, int]]:
+    """Returns the ID, the length of the receive queue, the owner and the inode of each TCP socket that is in one
+    of these states.
+    """
     request = _REQUEST.pack(family, socket.IPPROTO_TCP, states, b"")
     with rtnetlink.RouteSocket(_NETLINK_SOCK_DIAG) as sockets:
         return [_ANSWER.unpack_from(data) for data in sockets.dump(_BY_FAMILY, _BY_FAMILY, request)]

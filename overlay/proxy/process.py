@@ -18,7 +18,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system import strict_path
+from pyswarm.common.system.children import children_of
 from pyswarm.common.system.held_sockets import start_detached
 from pyswarm.common.system.programs import command, find_program
 from pyswarm.common.system.tmpfs import mount_tmpfs, unmount
@@ -27,6 +29,8 @@ from pyswarm.overlay.proxy import names, supervisor
 from pyswarm.overlay.proxy.ports import listeners
 from pyswarm.overlay.proxy.request_pipe import open_request_pipe
 from pyswarm.overlay.types.proxy import PROXY_UID
+
+log = get_logger("proxy")
 
 #: How long haproxy may take to start or reload. Reading many thousand certificates on a busy host is slow.
 _LOAD_TIMEOUT_S = 60.0
@@ -142,7 +146,11 @@ class HaproxyProcess:
         Raises OverlayError if the reload fails, for example because haproxy does not run, is still starting, takes
         too long, or refuses the files. After a refusal the previous worker keeps serving.
         """
-        before = await self._status()
+        try:
+            before = await self._status()
+        except OverlayError:
+            self.kill_hung()  # A master may hang while its worker serves. Its successor reads the new files.
+            raise
         with _translated("cannot clear the proxy's alerts"):
             os.truncate(self.directory / _ALERTS_FILE, 0)
         if _RELOAD_IGNORED in await self._ask_master("reload"):
@@ -170,6 +178,33 @@ class HaproxyProcess:
         answer.
         """
         return await self._ask_master(f"@!{worker} {line}")
+
+    async def is_silent(self) -> bool:
+        """Returns whether haproxy's current worker has its socket for commands, and leaves a command unanswered
+        for some seconds. That is not so for a haproxy that does not run, or that still reads its files.
+        """
+        try:
+            await _exchange(self.admin_socket, "show version")
+        except TimeoutError:
+            return True
+        except BlockingIOError:  # Earlier commands have filled the socket's queue.
+            await self._clock.sleep(_ANSWER_TIMEOUT_S)
+            return True
+        except OSError:
+            return False
+        return False
+
+    def kill_hung(self) -> None:
+        """Kills all of haproxy's processes, so that the supervisor starts new ones. The supervisor holds the
+        listening sockets, so the connections that wait there are served afterwards.
+        """
+        if not self.running or not (supervisor_pid := self.read(_PID_FILE)):
+            return
+        with suppress(ProcessLookupError):
+            for master in children_of(int(supervisor_pid)):
+                log.warning("haproxy does not answer: replacing it")
+                os.killpg(master, signal.SIGKILL)
+            os.kill(int(supervisor_pid), signal.SIGCONT)  # The same signal may have stopped the supervisor.
 
     async def stop(self) -> None:
         """Stops haproxy, giving requests in flight a few seconds, and removes its files. Raises OverlayError."""
@@ -258,17 +293,8 @@ class HaproxyProcess:
         """Sends a command to haproxy's master and returns the answer. Returns an empty string if the master does
         not answer, as while it starts or reloads.
         """
-        with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
-            connection.setblocking(False)
-            loop = asyncio.get_running_loop()
-            async with asyncio.timeout(_ANSWER_TIMEOUT_S):
-                await loop.sock_connect(connection, str(self.master_socket))
-                await loop.sock_sendall(connection, f"{line}\n".encode())
-                connection.shutdown(socket.SHUT_WR)
-                answer = b""
-                while received := await loop.sock_recv(connection, 65536):
-                    answer += received
-                return answer.decode(errors="replace")
+        with suppress(OSError):
+            return await _exchange(self.master_socket, line)
         return ""
 
     def _alerts(self) -> str:
@@ -277,6 +303,23 @@ class HaproxyProcess:
         """
         first = (self.read(_ALERTS_FILE) or "").partition("\n")[0]
         return _ALERT_PREFIX.sub("", first)[:_MAX_REASON_CHARS].rstrip(". ")
+
+
+async def _exchange(socket_path: Path, line: str) -> str:
+    """Sends a command to one of haproxy's sockets, and returns the answer. Raises TimeoutError, BlockingIOError if
+    the socket's queue is full, or another OSError.
+    """
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.setblocking(False)
+        connection.connect(str(socket_path))  # A Unix socket connects or fails at once.
+        loop = asyncio.get_running_loop()
+        async with asyncio.timeout(_ANSWER_TIMEOUT_S):
+            await loop.sock_sendall(connection, f"{line}\n".encode())
+            connection.shutdown(socket.SHUT_WR)
+            answer = b""
+            while received := await loop.sock_recv(connection, 65536):
+                answer += received
+            return answer.decode(errors="replace")
 
 
 def _parse_status(text: str) -> _Status | None:

@@ -4,6 +4,7 @@ settings and certificates from the leader.
 
 import asyncio
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
@@ -21,6 +22,7 @@ from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.proxy.reconcile import ProxyReconciler
 from pyswarm.overlay.proxy.shares import RouteSplitter
 from pyswarm.overlay.proxy.state import ProxyState, ServerKey, withdrawn_keys
+from pyswarm.overlay.proxy.watchdog import replace_when_hung
 from pyswarm.overlay.state.containment import PlanContainment
 from pyswarm.overlay.types.proxy import ProxyRoute
 
@@ -61,6 +63,7 @@ class ProxyService(OverlayPart):
         self._on_applied = on_applied
         self._on_draining = on_draining
         self._on_error = on_error
+        self._process = process
         self._reconciler = ProxyReconciler(process)
         self._containment = PlanContainment("overlay.proxy-routes", RouteSplitter())
         self._filter = CertificateFilter()
@@ -84,14 +87,15 @@ class ProxyService(OverlayPart):
         self._error = ""
 
     async def start(self) -> None:
-        """Starts the background loop that keeps haproxy up to date. A haproxy that an earlier daemon left running
-        is taken over.
+        """Starts the background loops that keep haproxy up to date, and replace it if it hangs. A haproxy that an
+        earlier daemon left running is taken over.
         """
         self._reconciler.adopt()
         if (state := self._reconciler.state) is not None and self._certificates is None:
             self._settings = state.settings
             self._has_changed |= bool(state.settings.passwords)  # A pass starts the password checker.
         self._tasks.keep(self._run, "proxy")
+        self._tasks.keep(partial(replace_when_hung, self._process, self._clock), "proxy-watchdog")
 
     async def stop(self) -> None:
         """Stops the background loop and the password checker. haproxy goes on serving."""

@@ -23,6 +23,8 @@ from pyswarm.overlay.wireguard.uapi import UapiDevice
 
 _PROGRAM = "wireguard-go"
 _TIMEOUT_S, _POLL_S = 10.0, 0.005
+#: After this many requests in a row without an answer, wireguard-go counts as hung.
+_MAX_TIMEOUTS = 4
 
 
 def why_unavailable() -> str:
@@ -48,6 +50,7 @@ class Device:
         self._uapi = UapiDevice(self.name)
         #: The process of wireguard-go at the last `ensure`; None with the kernel's device.
         self.pid: int | None = None
+        self._timeouts = 0
 
     @property
     def exists(self) -> bool:
@@ -88,9 +91,21 @@ class Device:
                     write_setting(device, name, value)
 
     def read(self) -> DeviceStatus:
-        """Returns the device's public key and port, and its peers with their handshake times and byte counters."""
-        with entered(str(self.namespace)):
-            return self._client().read()
+        """Returns the device's public key and port, and its peers with their handshake times and byte counters.
+        Kills a wireguard-go that keeps failing to answer, so that the next `ensure` replaces it.
+        """
+        try:
+            with entered(str(self.namespace)):
+                status = self._client().read()
+        except TimeoutError:
+            self._timeouts += 1
+            if self.pid is None or self._timeouts < _MAX_TIMEOUTS:
+                raise
+            self._timeouts = 0
+            self._end_process()
+            raise OverlayError(f"{_PROGRAM} did not answer, and was killed") from None
+        self._timeouts = 0
+        return status
 
     def change(self, change: DeviceChange) -> None:
         """Applies a change of the device's private key, port and peers."""

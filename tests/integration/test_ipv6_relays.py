@@ -377,3 +377,25 @@ async def test_a_relay_stays_while_its_service_cannot_be_planned(
         await until(lambda: NAMES.published in relay_pids(), "the other relay listens")
         assert before.items() < relay_pids().items()
         assert failing_objects() == {("service", "s")}
+
+
+async def test_a_relay_that_hangs_is_replaced_and_an_idle_relay_is_not(
+    run_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(process, "_HUNG_S", 0.2)
+    async with daemon(run_dir) as relays:
+        publish(relays, WEB, PublishedPort("tcp", 81, 8001))
+        await until(lambda: len(relay_pids()) == 2, "both relays listen")
+        before = relay_pids()
+        os.kill(before[WEB.published], signal.SIGSTOP)
+
+        def is_replaced() -> bool:
+            relays.resync()
+            return relay_pids().get(WEB.published) not in (None, before[WEB.published])
+
+        with socket.create_connection(("::1", WEB.published)):
+            await until(is_replaced, "another relay listens")
+        connection = await asyncio.open_connection("::1", WEB.published)
+        assert await echoed(connection, b"hello") == b"hello"
+        connection[1].close()
+        assert relay_pids()[81] == before[81]

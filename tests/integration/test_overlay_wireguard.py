@@ -169,6 +169,16 @@ def test_wireguard_go_is_restarted_when_killed_under_load(pair: Pair) -> None:
     assert pair.one.ip("-br", "link", "show", VXLAN) == vxlan
 
 
+@pytest.mark.long
+def test_wireguard_go_is_replaced_when_it_hangs(pair: Pair) -> None:
+    device = pair.device(pair.one)
+    if (pid := device.pid()) is None:
+        pytest.skip("this kernel has WireGuard")
+    os.kill(pid, signal.SIGSTOP)
+    wait_until(lambda: device.pid() not in (None, pid), 60, "another process runs")
+    wait_until(pair.talks, 20, "the containers talk again")
+
+
 def test_a_host_whose_address_changes_is_reached_at_the_new_one(pair: Pair) -> None:
     pair.two.ip("addr", "del", f"{pair.two.addr}/24", "dev", "eth0")
     pair.two.addr = "192.168.7.22"

@@ -18,7 +18,8 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.host.leftovers import remove_leftover_proxy
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
-from pyswarm.overlay.proxy.names import CONFIG_FILE, HTTP_BIND, HTTPS_BIND
+from pyswarm.overlay.proxy import process, watchdog
+from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND
 from pyswarm.overlay.proxy.process import HaproxyProcess
 from pyswarm.overlay.types.proxy import PROXY_UID
 
@@ -44,7 +45,8 @@ class Host:
         self.proxy.write("answers/text", answer)
         self.proxy.write(
             CONFIG_FILE,
-            "global\n fd-hard-limit 1000\ndefaults\n mode http\n timeout client 60s\n"
+            f"global\n fd-hard-limit 1000\n stats socket unix@{ADMIN_SOCKET}\n"
+            "defaults\n mode http\n timeout client 60s\n"
             f"frontend web\n bind {HTTP_BIND}\n bind {HTTPS_BIND}\n {more}\n"
             " http-request return status 200 content-type text/plain file answers/text\n",
         )
@@ -196,3 +198,40 @@ async def test_a_start_that_fails_names_the_cause_and_holds_no_port(host: Host) 
     assert not host.proxy.running
     with pytest.raises(ConnectionRefusedError):
         await host.get()
+
+
+@pytest.mark.parametrize("frozen", [("worker",), ("worker", "master", "supervisor")])
+async def test_a_proxy_that_hangs_is_replaced_and_serves_the_waiting_connections(
+    host: Host, monkeypatch: pytest.MonkeyPatch, frozen: tuple[str, ...]
+) -> None:
+    assert not await host.proxy.is_silent()
+    await host.proxy.start()
+    pids = await host.pids()
+    assert not await host.proxy.is_silent()
+    for role in frozen:
+        os.kill(pids[role], signal.SIGSTOP)
+    monkeypatch.setattr(watchdog, "ASK_S", 0.1)
+    monkeypatch.setattr(process, "_ANSWER_TIMEOUT_S", 0.25)
+    await until(lambda: status(pids["worker"])["State"].startswith("T"), "the worker has stopped")
+    assert await host.proxy.is_silent()
+    watching = asyncio.create_task(watchdog.replace_when_hung(host.proxy, SystemClock()))
+    try:
+        assert await host.get() == "one"
+    finally:
+        watching.cancel()
+    assert has_ended(pids["worker"])
+    assert (await host.pids())["supervisor"] == pids["supervisor"]
+
+
+async def test_a_master_that_hangs_is_replaced_at_the_next_reload(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await host.proxy.start()
+    os.kill((await host.pids())["master"], signal.SIGSTOP)
+    host.configure("two")
+    with monkeypatch.context() as patched, pytest.raises(OverlayError):  # noqa: PT012
+        patched.setattr(process, "_ANSWER_TIMEOUT_S", 0.1)
+        patched.setattr(process, "_LOAD_TIMEOUT_S", 0.1)
+        await host.proxy.reload()
+    await host.proxy.workers()
+    assert await host.get() == "two"
