@@ -88,6 +88,16 @@ MESSAGE_CAUSES = frozenset(
 OVERDUE_CAUSES = frozenset({TaskCause.NOT_LISTENING, TaskCause.NOT_HEALTHY})
 
 
+class PortFault(_ReportedCause):
+    """Why clients get no answer from a task that runs. The task is not stopped for that."""
+
+    #: The task has listened on its published TCP ports, and listens on none of them.
+    CLOSED = "closed"
+    #: Connections wait in the kernel's queue, and the task accepts none.
+    STALLED = "stalled"
+    UNKNOWN = "unknown"
+
+
 class DecisionCause(StrEnum):
     """Why the leader has created, placed or stopped a task, if a later decision depends on that."""
 

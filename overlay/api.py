@@ -5,7 +5,7 @@ passed on to the parts that it concerns, which `overlay.parts` builds.
 """
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -41,6 +41,7 @@ from pyswarm.overlay.isolation.plan import LocalIsolation, LocalMember
 from pyswarm.overlay.isolation.reconcile import close_networks
 from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.linux.address import own_addrs
+from pyswarm.overlay.linux.container_sockets import AcceptQueues, accept_queues
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.parts import OverlayParts
@@ -61,6 +62,7 @@ __all__ = [
     "PROXY_UID",
     "RELAY_UID",
     "RESOLVER_ADDR",
+    "AcceptQueues",
     "BandwidthLimits",
     "EngineContainer",
     "EnginePort",
@@ -324,6 +326,10 @@ class Overlay:
         empty means all.
         """
         return await self._parts.selfcheck.check(network_ids)
+
+    async def accept_queues(self, pids: Sequence[int]) -> Mapping[int, AcceptQueues]:
+        """Returns the state of the listening TCP sockets of the containers with these processes, by process ID."""
+        return await asyncio.to_thread(accept_queues, pids)
 
     async def filter_rules(self) -> bytes:
         """Returns this host's table ``filter``, as ``iptables -S`` prints it. Raises OverlayError."""

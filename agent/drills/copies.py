@@ -218,10 +218,10 @@ class Copies:
 
     def _end_error(self, service: DrillService, container: ContainerInfo) -> FailedPrecondition:
         """Returns the error that says how a copy has ended."""
-        if container.oom_killed and self._has_own_limit(service):
+        if container.is_ended_by_oom and self._has_own_limit(service):
             limit = human_bytes(self._limits[service.name])
             return FailedPrecondition(f"it was killed at its service's memory limit of {limit}")
-        if container.oom_killed:
+        if container.is_ended_by_oom:
             return FailedPrecondition("it was killed for lack of memory")
         return FailedPrecondition(f"it exited with {container.exit_code}")
 

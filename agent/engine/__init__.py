@@ -28,9 +28,11 @@ from pyswarm.agent.engine.errors import (
     NoSuchNetwork,
 )
 from pyswarm.agent.engine.imagestore import ImageStore, LocalImage
+from pyswarm.agent.engine.interruptions import OOM_EXIT_S
 
 __all__ = [
     "NODE_LABEL",
+    "OOM_EXIT_S",
     "RELOADED",
     "Attachment",
     "ContainerInfo",

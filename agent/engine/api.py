@@ -113,7 +113,10 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     #: The engine's names of the networks that it is connected to; None if the engine was not asked.
     networks: frozenset[str] | None = None
     exit_code: int = 0
+    #: Whether the kernel has ever killed one of its processes for lack of memory.
     oom_killed: bool = False
+    #: Whether a container that has ended went on running after the last of these kills.
+    has_outlived_oom: bool = False
     error: str = ""
     #: After an inspection: ``starting``, ``healthy``, ``unhealthy``, or empty without a health check. A healthy
     #: container is ``starting`` again from a pause until the next check has passed. In a container list:
@@ -138,6 +141,11 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     service_id: str = ""
     #: The engine's ID of the container's image. Only an inspection has it.
     image_id: str = ""
+
+    @property
+    def is_ended_by_oom(self) -> bool:
+        """Whether a kill for lack of memory has ended the container."""
+        return self.oom_killed and not self.has_outlived_oom
 
 
 class EngineEvent(msgspec.Struct, frozen=True):

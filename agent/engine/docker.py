@@ -15,6 +15,7 @@ from typing import Any
 import aiohttp
 from aiodocker.containers import DockerContainer
 from aiodocker.exceptions import DockerError
+from msgspec.structs import replace
 
 from pyswarm.agent.engine import networks
 from pyswarm.agent.engine.api import (
@@ -383,7 +384,11 @@ class DockerEngine:
         for a backup, is not reported as a pause.
         """
         before = set(self._paused_for_backup)
-        return without_pause(info_of(await self._show(name)), before | self._paused_for_backup)
+        shown = await self._show(name)
+        info = without_pause(info_of(shown), before | self._paused_for_backup)
+        if info.oom_killed and not info.running:
+            return replace(info, has_outlived_oom=await self._interruptions.has_outlived_oom(shown))
+        return info
 
     async def until_exited(self, container_id: str, pid: int) -> bool:
         """Waits until a container's main process has ended, even while the engine is down, and returns True.

@@ -6,12 +6,15 @@ The exit code does not tell, because most servers exit with 0 on SIGTERM. There 
 - An engine without live-restore stops all containers when it shuts down, and its events are lost with it. So a
   container whose events are gone counts as stopped by the engine if it ended before the engine's last start, or if
   the time of that start is unknown. This does not apply if live-restore is known to have been enabled.
+
+The engine's flag ``OOMKilled`` does not tell either whether the lack of memory has ended a container, because the
+flag stays set after the kill of a child process. The time of the engine's last ``oom`` event does tell.
 """
 
 import json
 import signal
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -21,6 +24,10 @@ from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 #: logs.
 _NOT_FOR_STOPPING = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH, signal.SIGCONT)
 ENGINE_STOPPED = "the container ended when the engine or its host stopped"
+#: An exit within this time after the kill of a process for lack of memory counts as the result of that kill. A
+#: script or a supervisor often ends with its child.
+OOM_EXIT_S = 5.0
+_KILLED_CODE = 128 + signal.SIGKILL
 
 
 def stop_signal_in(events: Iterable[Mapping[str, Any]], stop_signal: str) -> str:
@@ -34,6 +41,14 @@ def stop_signal_in(events: Iterable[Mapping[str, Any]], stop_signal: str) -> str
     harmless = {str(s.value) for s in _NOT_FOR_STOPPING if own not in (s.name.removeprefix("SIG"), str(s.value))}
     sent = (str(event["Actor"]["Attributes"].get("signal", "")) for event in events if event["Action"] == "kill")
     return next((number for number in sent if number not in harmless), "")
+
+
+def has_outlived_oom(events: Sequence[Mapping[str, Any]], exit_code: int) -> bool:
+    """Returns whether a container with the flag ``OOMKilled`` has ended for another reason. ``events`` are its
+    events from ``OOM_EXIT_S`` before its end on. If the engine has lost them, the exit code decides.
+    """
+    actions = {event["Action"] for event in events}
+    return "oom" not in actions and ("die" in actions or exit_code != _KILLED_CODE)
 
 
 class Interruptions:
@@ -68,13 +83,21 @@ class Interruptions:
         started_s = await self._engine_started_s()
         return ENGINE_STOPPED if started_s is None or started_s > _seconds(state["FinishedAt"]) else ""
 
+    async def has_outlived_oom(self, shown: Mapping[str, Any]) -> bool:
+        """Returns whether an exited container with the flag ``OOMKilled`` has ended for another reason, given its
+        inspection.
+        """
+        state = shown["State"]
+        events = await self._events(shown["Id"], _seconds(state["FinishedAt"]) - OOM_EXIT_S)
+        return has_outlived_oom(events, state["ExitCode"])
+
     async def _events(self, container_id: str, since_s: float) -> list[Any]:
-        """Returns a container's ``kill`` and ``die`` events since ``since_s``, as far as the engine still has
-        them.
+        """Returns a container's ``kill``, ``oom`` and ``die`` events since ``since_s``, as far as the engine still
+        has them.
         """
         now_s = time.time()
         query = {
-            "filters": json.dumps({"container": [container_id], "event": ["kill", "die"]}),
+            "filters": json.dumps({"container": [container_id], "event": ["kill", "oom", "die"]}),
             "since": f"{max(min(since_s, now_s), 1.0):.6f}",
             "until": f"{now_s:.6f}",
         }

@@ -16,7 +16,7 @@ from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.refusals import HostRefusals
 from pyswarm.common.types.usage import RequestCounts
-from pyswarm.overlay.api import BandwidthLimits, LocalIsolation, LocalNetwork, Sender
+from pyswarm.overlay.api import AcceptQueues, BandwidthLimits, LocalIsolation, LocalNetwork, Sender
 from pyswarm.proto import queries
 
 #: How long ``network check`` waits for the engine, so that a host whose engine hangs still sends its report.
@@ -123,6 +123,12 @@ class DataPlane(Protocol):
     def last_paths(self) -> ProbedPaths:
         """Returns how each other host answered this host's last regular pings, together with this host's own
         network faults. It sends no ping.
+        """
+        ...
+
+    async def accept_queues(self, pids: Sequence[int]) -> Mapping[int, AcceptQueues]:
+        """Returns the state of the listening TCP sockets of the containers with these processes, by process ID. A
+        container whose sockets cannot be read is left out.
         """
         ...
 

@@ -2,7 +2,7 @@
 share.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import msgspec
 
@@ -20,6 +20,7 @@ from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import NodeDescription, Task
+from pyswarm.overlay.api import AcceptQueues
 
 
 class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,6 +42,8 @@ class NodeContext(msgspec.Struct, frozen=True, kw_only=True):
     clock: Clock
     metrics: AgentMetrics
     describe: Callable[[], NodeDescription]
+    #: Reads the listening sockets of containers, by the IDs of their processes.
+    accept_queues: Callable[[Sequence[int]], Awaitable[Mapping[int, AcceptQueues]]]
     wait_engine: Callable[[], Awaitable[None]]
     #: Returns the task that holds the anonymous volumes of a task's replica, if it has ended on this host.
     ended_holder: Callable[[Task], Task | None]

@@ -27,6 +27,7 @@ from pyswarm.agent.tasks.step_timer import StepTimer, limit_of
 from pyswarm.agent.tasks.steps import ContainerSteps
 from pyswarm.agent.tasks.transitions import UNHEALTHY, Situation, StepKind, TaskStep
 from pyswarm.agent.tasks.watches.all import Watches
+from pyswarm.agent.tasks.watches.port_faults import PortFaults
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
@@ -291,6 +292,8 @@ class TaskManager(TaskDriver):
             return
         if action == "start":
             self._observer.is_unstarted = False
+        if action == "oom":
+            self._watches.memory_kills.note()
         if action == "die":
             self._has_died = True
         # After "docker restart", the start may be heard before the task is known to have ended.
@@ -330,6 +333,11 @@ class TaskManager(TaskDriver):
         """The port for the service's domains that was taken from the image, or 0."""
         return self._observer.image_port
 
+    @property
+    def port_faults(self) -> PortFaults:
+        """The watch that judges the task's listening sockets."""
+        return self._watches.port_faults
+
     def is_disconnected(self, container: ContainerInfo | None) -> bool:
         """Returns whether the running container has lost one of its networks, and its task is to go on."""
         return bool(self._observer.lost_networks(container))
@@ -342,6 +350,8 @@ class TaskManager(TaskDriver):
             image_digests=self._observer.image_digests or (),
             traits=traits and msgspec.structs.replace(traits, open_ports=listening.open_ports),
             has_listened=listening.has_listened,
+            port_fault=None if self.state.ended else self.port_faults.fault,
+            memory_kills=self._watches.memory_kills.count,
         )
 
     def set_status(self, status: TaskStatus) -> int:

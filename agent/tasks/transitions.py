@@ -410,7 +410,7 @@ def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> Tas
         error = f"{error}: {_UNHEALTHY}" if container.exit_code else _UNHEALTHY
         causes.append(TaskCause.UNHEALTHY)
     detail = ""
-    if container.oom_killed:
+    if container.is_ended_by_oom:
         error, detail = f"{error}: {_OUT_OF_MEMORY}", f"killed: {_OUT_OF_MEMORY}"
         causes.append(TaskCause.OUT_OF_MEMORY)
     if unhealthy and container.complaint:
@@ -436,7 +436,7 @@ def needs_cause(status: TaskStatus, container: ContainerInfo) -> bool:
     """Returns whether the engine must be asked what stopped the container: it has exited, and was neither
     unhealthy nor killed for lack of memory.
     """
-    out_of_memory = container.oom_killed and container.exit_code != 0
+    out_of_memory = container.is_ended_by_oom and container.exit_code != 0
     explained = status.is_out_of_service or container.health == UNHEALTHY or out_of_memory
     return container.started and not container.running and not explained
 

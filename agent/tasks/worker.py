@@ -131,6 +131,7 @@ class Worker:
             clock=clock,
             metrics=metrics,
             describe=describe,
+            accept_queues=overlay.accept_queues,
             wait_engine=self._wait_engine,
             ended_holder=self._ended_holder,
             on_status=self._status_changed,
@@ -465,7 +466,7 @@ class Worker:
 
     async def audit(self) -> None:
         """Compares the engine's containers with this node's tasks, and has the tasks inspected whose status may be
-        outdated. Raises when the engine does not answer.
+        outdated. It also checks the tasks' ports. Raises when the engine does not answer.
 
         Once the leader has sent the full list of this node's tasks, it also removes containers and secret files
         without a task, and stops the containers of ended tasks. This is needed because events can be lost, and a
@@ -483,6 +484,16 @@ class Worker:
             self._tasks.spawn(self._reconcile(), "reconcile")
         if self._allowed:
             await self._clean_up(found, by_task_id.keys())
+        with Containment("agent.port-faults", None):
+            await self._check_ports()
+
+    async def _check_ports(self) -> None:
+        """Reads the listening sockets of all running tasks, and has each task's watch judge them."""
+        watches = {m.port_faults: m.port_faults.pid for m in self._managers.values() if isinstance(m, TaskManager)}
+        pids = [pid for pid in watches.values() if pid]
+        queues = await self._context.accept_queues(pids) if pids else {}
+        for watch, pid in watches.items():
+            watch.note(queues.get(pid))
 
     async def _clean_up(self, found: Sequence[ContainerInfo], task_ids: Set[str]) -> None:
         """Removes the containers and the files of secrets and configs that belong to no task, and stops the

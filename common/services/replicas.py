@@ -148,7 +148,7 @@ def _replica(service: Service, tasks: Sequence[Task], node_of: NodeOf, now: date
     if not newest.slot and (node is None or node.status.is_away) and state is not ReplicaHealth.FINISHED:
         return None
     restart_at = _restart_after_success(newest, tasks)
-    since = max(_lacking_since(newest, tasks, node_of), restart_at)
+    since = max(lacking_since(newest, tasks, node_of), restart_at)
     is_resting = now < restart_at and not newest.status.state.ended
     return ServiceReplica(ReplicaHealth.AWAITING_RESTART if is_resting else state, since, newest, tasks)
 
@@ -164,7 +164,7 @@ def _restart_after_success(task: Task, in_slot: Sequence[Task]) -> datetime:
     return task.created_at + timedelta(seconds=task.spec.restart_policy.effective_delay_s)
 
 
-def _lacking_since(newest: Task, in_slot: Sequence[Task], node_of: NodeOf) -> datetime:
+def lacking_since(newest: Task, in_slot: Sequence[Task], node_of: NodeOf) -> datetime:
     """Returns since when a replica has needed a ready task and has had none. ``in_slot`` is sorted by age."""
     if has_run(newest):
         return ready_until(newest, node_of(newest.node_id))

@@ -21,6 +21,8 @@ class PathKind(Object, frozen=True, omit_defaults=False):
     error: str = ""
     #: The transports that fail. Empty if all of them fail.
     failing: tuple[str, ...] = msgspec.field(default=(), name="FailingTransports")
+    #: The size of the packets that get no answer although small packets do, or else 0.
+    lost_bytes: int = 0
 
 
 class HostNetwork(Object, frozen=True):
@@ -54,6 +56,8 @@ class ProbedPaths(Object, frozen=True):
     #: What the host's own firewall drops although containers need it.
     firewall_faults: tuple[str, ...] = ()
     host: HostNetwork = HostNetwork()
+    #: The tasks of other hosts that have not answered this host's probes for about a minute.
+    silent_task_ids: tuple[str, ...] = ()
 
 
 class NodePaths(Object, frozen=True, omit_defaults=False):

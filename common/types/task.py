@@ -7,7 +7,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, TaskCause, caused
+from pyswarm.common.causes import MESSAGE_CAUSES, Caused, DecisionCause, PortFault, TaskCause, caused
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.container import Driver
 from pyswarm.common.types.domain import Domain, DomainTarget
@@ -61,6 +61,8 @@ SHORT_ID_CHARS = 12
 
 #: How many digests of its image a task's status has at most.
 MAX_IMAGE_DIGESTS = 8
+#: From this number on, the kills of a service's processes for lack of memory count as repeated.
+REPEATED_KILLS = 2
 
 
 class ContainerStatus(Object, frozen=True):
@@ -129,6 +131,12 @@ class TaskStatus(Object, frozen=True):
     causes: tuple[TaskCause, ...] = msgspec.field(default=(), name="NotedCauses")
     #: The digests that its container's image has in its registry. Reported only if the spec names no digest.
     image_digests: tuple[str, ...] = ()
+    #: What its node has found wrong with the running task's TCP ports for a minute, or None.
+    port_fault: Annotated[PortFault | None, Since(11)] = None
+    #: How many of its processes the kernel has killed for lack of memory while the task lived on.
+    memory_kills: Annotated[int, Since(11)] = 0
+    #: When a leader, by its own clock, heard of the last ``REPEATED_KILLS`` of these kills.
+    memory_killed_at: Annotated[tuple[datetime, ...], Since(11)] = ()
 
     def with_message(self, message: str, *causes: TaskCause) -> "TaskStatus":
         """Returns the status with another message, and with that message's causes."""

@@ -22,6 +22,8 @@ class TimelineKind(StrEnum):
     CRASH = "crash"
     #: A task's container was stopped from outside the swarm, as by a host that reboots.
     INTERRUPTION = "interruption"
+    #: The kernel has killed a process for lack of memory, and its task has lived on.
+    MEMORY_KILL = "memory-kill"
     #: The swarm has paused an update, or rolled it back.
     FAILED_UPDATE = "failed-update"
     HOST_LOSS = "host-loss"

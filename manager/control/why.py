@@ -21,6 +21,7 @@ from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.own_failures import failure_notes
+from pyswarm.manager.monitoring.status.running_faults import memory_kill_note
 from pyswarm.manager.monitoring.status.services import failure_problem
 from pyswarm.manager.monitoring.status.synchronous import service_notes
 from pyswarm.manager.tasks.orchestrator.why import last_failures, why_service, why_slot
@@ -94,7 +95,10 @@ class WhyControl(ControlHandlers):
             else:
                 more += 1
         advice = [*service_notes(view, service.id), *await self._advice_on_lost_hosts(view, service)]
-        problem = failure_problem(view, service, {task.slot_key for task in asked}, now)
+        advice.append(memory_kill_note(asked))
+        problem = failure_problem(
+            view, service, {task.slot_key for task in asked}, now, self._status.silent_tasks()
+        )
         if problem is not None:
             (problem,) = await self._status.tails.add_to([problem])
         return ServiceDiagnosis(

@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 
+from msgspec.structs import replace
+
 from pyswarm.common.system.interfaces import policy_route_device, source_towards
 from pyswarm.common.types import Finding, ProbeResult
 from pyswarm.common.types.paths import HostNetwork
@@ -21,7 +23,7 @@ from pyswarm.overlay.linux.address import own_addrs
 from pyswarm.overlay.linux.arp import rival_mac
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel
-from pyswarm.overlay.linux.ping import ping
+from pyswarm.overlay.linux.ping import SMALL_BYTES, ping_sizes
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.types.echo import Echo
 from pyswarm.overlay.types.network import LocalNetwork, Underlay
@@ -122,15 +124,22 @@ def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
 
 
 def _ping_hosts(paths: TransportPaths) -> dict[str, Echo]:
-    """Pings the hosts in ``paths`` through its tunnel device, and returns the round-trip time or error by node ID.
-    The result is empty for unencapsulated (routed) paths, which have no such device. Blocking.
+    """Pings the hosts in ``paths`` through its tunnel device, with a small and a full-size packet. Returns the
+    small packet's round-trip time or error by node ID, with the larger size that was answered. The result is empty
+    for unencapsulated (routed) paths, which have no such device. Blocking.
     """
     if not paths.device:
         return {}  # a host is routed to only while it answers the transport's own probes
+    requests = {(addr, size) for addr in paths.addrs.values() for size in (SMALL_BYTES, paths.mtu)}
     try:
-        return ping(paths.addrs, paths.device, TIMEOUT_S)
+        echoes = ping_sizes(requests, paths.device, TIMEOUT_S)
     except OverlayError as exc:
         return dict.fromkeys(paths.addrs, Echo(error=str(exc)))
+    found = {}
+    for node_id, addr in paths.addrs.items():
+        size_bytes = SMALL_BYTES if echoes[addr, paths.mtu].error else paths.mtu
+        found[node_id] = replace(echoes[addr, SMALL_BYTES], size_bytes=size_bytes)
+    return found
 
 
 def _measure_mtus(paths: TransportPaths, working: set[tuple[str, str]]) -> dict[str, int]:

@@ -2,7 +2,7 @@
 each host and into the findings (fault reports) of ``network check``. Pure.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -97,7 +97,10 @@ def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[st
             errors[paths.names[node_id]] = echo.error
         elif echo is not None:
             rtts_s.append(echo.rtt_s)
-        probes.append(TransportProbe(paths.names[node_id], ok=echo is None or not echo.error))
+        probe = TransportProbe(paths.names[node_id], ok=echo is None or not echo.error)
+        if echo is not None and probe.ok and echo.size_bytes:
+            probe = msgspec.structs.replace(probe, mtu=paths.mtu, path_mtu=echo.size_bytes)
+        probes.append(probe)
     if errors and rtts_s:
         error = ", ".join(f"{error} over {name}" for name, error in errors.items())
     elif rtts_s:
@@ -107,17 +110,25 @@ def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[st
     return ProbeResult(node_id, not error, round(max(rtts_s, default=0.0) * 1000, 3), error, tuple(probes))
 
 
-def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedPaths:
+def narrow_transports(result: ProbeResult) -> list[TransportProbe]:
+    """Returns the transports on which a host that answers small packets has not answered full-size packets."""
+    return [probe for probe in result.transports if probe.path_mtu < probe.mtu] if result.ok else []
+
+
+def probed_paths(
+    results: Iterable[ProbeResult], state: OverlayState, narrow_ids: Container[str] = ()
+) -> ProbedPaths:
     """Returns the results of pinging the other hosts in the compact form that is sent to the leader: the distinct
     outcomes, and one byte for each host that selects its outcome.
 
-    A byte's position is the host's mesh index. Hosts that have left or have no such number are omitted.
+    A byte's position is the host's mesh index. Hosts that have left or have no such number are omitted. The loss
+    of full-size packets counts only for the nodes in ``narrow_ids``, where it has lasted.
     """
     to = bytearray(max((node.mesh_index for node in state.nodes.values()), default=0) + 1)
     kinds: dict[PathKind, int] = {}
     for result in results:
         if (node := state.nodes.get(result.node_id)) is not None and node.mesh_index:
-            kind = _kind_of(result)
+            kind = _kind_of(result, is_narrow=result.node_id in narrow_ids)
             to[node.mesh_index] = kind_number(kinds, kind)
     return ProbedPaths(tuple(kinds), bytes(to))
 
@@ -196,7 +207,11 @@ def oversized(networks: Iterable[LocalNetwork], underlay: Underlay, transports: 
             yield Finding("mtu", FAILED, text, network.name, repaired=False)
 
 
-def _kind_of(result: ProbeResult) -> PathKind:
+def _kind_of(result: ProbeResult, *, is_narrow: bool) -> PathKind:
     names = tuple(probe.name for probe in result.transports)
+    if is_narrow and (narrow := narrow_transports(result)):
+        size_bytes = narrow[0].mtu
+        error = f"packets of {size_bytes} bytes get no answer, although small packets do"
+        return PathKind(names, error, tuple(probe.name for probe in narrow), size_bytes)
     failing = tuple(probe.name for probe in result.transports if not probe.ok)
     return PathKind(names, result.error, failing if failing != names else ())

@@ -52,6 +52,7 @@ class PathCheck:
         self._attached = attached
         self._put = put
         self._lost: set[UnreachableContainer] = set()
+        self._silent_ids: set[str] = set()
 
     def move(self, underlay_addr: str) -> None:
         """Uses this host's new data-path address for later probes."""
@@ -65,11 +66,12 @@ class PathCheck:
         ``networks`` are the IDs of the networks to check; empty means all. Raises OverlayError.
         """
         wanted = [n for n in self._attached() if not networks or n.network_id in networks]
-        return await self._ask(wanted, hosts, MAX_ASKED, own=True)
+        asked, silent = await self._ask(wanted, hosts, MAX_ASKED, own=True)
+        return len(asked), silent
 
-    async def watch(self, hosts: Collection[str]) -> None:
-        """Probes a sample of the services' tasks on ``hosts`` once, and reports the tasks that do not answer in
-        the log and the metrics.
+    async def watch(self, hosts: Collection[str]) -> set[str]:
+        """Probes a sample of the services' tasks on ``hosts`` once, including the tasks that were silent the last
+        time. Returns the IDs of the tasks that do not answer, and reports these in the log and the metrics.
 
         Standalone containers are left out: they may be stopped, which only their host knows.
         """
@@ -77,7 +79,7 @@ class PathCheck:
             asked, silent = await self._ask(self._attached(), hosts, MAX_WATCHED, own=False)
         except OverlayError as exc:
             log.warning("cannot probe containers on other hosts", reason=str(exc))
-            return
+            return set()
         for container in set(silent) - self._lost:
             log.warning(
                 "a container of another host does not answer on a network",
@@ -87,27 +89,31 @@ class PathCheck:
                 host=self._hostname(container.node_id),
             )
         self._lost = set(silent)
-        self._metrics.containers_asked.set(asked)
+        self._metrics.containers_asked.set(len(asked))
         self._metrics.containers_silent.set(len(silent))
+        places = {(container.network, container.addr) for container in silent}
+        self._silent_ids = {p.endpoint.endpoint_id for p in asked if (p.network.name, p.endpoint.addr) in places}
+        return self._silent_ids
 
     async def _ask(
         self, networks: Iterable[LocalNetwork], hosts: Collection[str], limit: int, *, own: bool
-    ) -> tuple[int, tuple[UnreachableContainer, ...]]:
-        """Sends ARP requests to at most ``limit`` containers on ``hosts`` (node IDs), and returns how many were
+    ) -> tuple[list[ContainerPath], tuple[UnreachableContainer, ...]]:
+        """Sends ARP requests to at most ``limit`` containers on ``hosts`` (node IDs), and returns which were
         asked and which did not answer. Standalone containers are included only with ``own``.
         """
         state = self._state()
         if state is None or not hosts:
-            return 0, ()
+            return [], ()
         networks, rng = tuple(networks), random.Random()  # noqa: S311 - which are asked is no secret
 
         def choose() -> list[ContainerPath]:
             found = paths(state, networks, self._node_id, self._underlay_addr, hosts, self._transports())
-            return sample((path for path in found if own or path.endpoint.service_id), limit, rng)
+            wanted = (path for path in found if own or path.endpoint.service_id)
+            return sample(wanted, limit, rng, self._silent_ids)
 
         chosen = await asyncio.to_thread(choose)
         answered = await asyncio.to_thread(self._put, [path.request for path in chosen], TIMEOUT_S)
-        return len(chosen), tuple(unanswered(chosen, answered, self._state() or state))
+        return chosen, tuple(unanswered(chosen, answered, self._state() or state))
 
     def _hostname(self, node_id: str) -> str:
         state = self._state()

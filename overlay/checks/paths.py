@@ -63,10 +63,12 @@ def paths(
     return found
 
 
-def sample(found: Iterable[ContainerPath], limit: int, rng: random.Random) -> list[ContainerPath]:
+def sample(
+    found: Iterable[ContainerPath], limit: int, rng: random.Random, suspect_ids: Collection[str] = ()
+) -> list[ContainerPath]:
     """Returns a random sample of at most ``limit`` of the remote containers to probe, spread evenly: first one
     container for each pair of network and host, then a second, and so on. The choice is random so that all hosts
-    together probe most containers.
+    together probe most containers. The tasks in ``suspect_ids`` come before all others.
     """
     groups: dict[tuple[str, str], list[ContainerPath]] = {}
     for path in found:
@@ -75,7 +77,7 @@ def sample(found: Iterable[ContainerPath], limit: int, rng: random.Random) -> li
     for group in groups.values():
         rng.shuffle(group)
         ranked += [(rank, rng.random(), path) for rank, path in enumerate(group)]
-    ranked.sort(key=lambda entry: entry[:2])
+    ranked.sort(key=lambda entry: (entry[2].endpoint.endpoint_id not in suspect_ids, *entry[:2]))
     return [path for _, _, path in ranked[:limit]]
 
 

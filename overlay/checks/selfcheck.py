@@ -17,11 +17,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 import msgspec
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.lasting import Lasting
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NodeReport, ProbeResult, UnreachableContainer
 from pyswarm.common.types.paths import HostNetwork, ProbedPaths
 from pyswarm.overlay.checks.hostcheck import HostCheck
-from pyswarm.overlay.checks.hosts import host_findings, probed_paths
+from pyswarm.overlay.checks.hosts import host_findings, narrow_transports, probed_paths
 from pyswarm.overlay.checks.pathcheck import PathCheck
 from pyswarm.overlay.dns.probe import RunningContainer, ask_resolver, failed_lookups
 from pyswarm.overlay.errors import OverlayError
@@ -35,14 +36,19 @@ from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")
 
-#: The interval between probes of all other hosts. With one packet for each host, every host of a hundred sends
-#: three packets a second.
+#: The interval between probes of all other hosts. With two packets for each host, every host of a hundred sends
+#: seven packets a second.
 PROBE_S = 30.0
 #: After a start, the hosts are probed at this interval until all of them answer, but at most this many times. So
 #: ``status`` soon names the closed port of a host that has joined.
 _FIRST_PROBE_S, _FIRST_PROBES = 3.0, 10
 #: The random part of the interval, so that hosts do not all probe at the same moment.
 JITTER = 0.2
+#: The interval while a task is silent or large packets are lost, so that the fault is soon confirmed or over.
+_RECHECK_S = 15.0
+#: For how long all probes must have failed until the leader hears of a silent task, and of a tunnel that drops
+#: large packets. On average, the fault has begun half a ``PROBE_S`` before the first of these probes.
+_SILENT_S, _NARROW_S = 45.0, 30.0
 MAX_FINDINGS = 100
 
 PartCheck = Callable[[], Awaitable[tuple[int, list[Finding]]]]
@@ -92,6 +98,9 @@ class SelfCheck:
         self._last_probe_number = 0
         self._conflicts = HostNetwork()
         self._unloadable_ruleset = ""
+        self._silent, self._narrow = Lasting[str](_SILENT_S), Lasting[str](_NARROW_S)
+        #: The tasks that have been silent for long, and the nodes to which large packets have been lost for long.
+        self._silent_ids = self._narrow_ids = frozenset[str]()
 
     async def run(self) -> None:
         """Probes the other hosts and a sample of their tasks regularly, until it is cancelled."""
@@ -101,8 +110,13 @@ class SelfCheck:
             if reached and all(result.ok for result in reached):
                 break
         while True:
-            await self._clock.sleep(PROBE_S * random.uniform(1 - JITTER, 1 + JITTER))  # noqa: S311
-            await self._paths.watch(_reachable(await self.probe()))
+            interval_s = PROBE_S * random.uniform(1 - JITTER, 1 + JITTER)  # noqa: S311
+            await self._clock.sleep(_RECHECK_S if self._silent.found or self._narrow.found else interval_s)
+            reached = await self.probe()
+            narrow_ids = (result.node_id for result in reached if narrow_transports(result))
+            self._narrow_ids = self._narrow.note(narrow_ids, self._clock.monotonic())
+            silent_ids = await self._paths.watch(_reachable(reached))
+            self._silent_ids = self._silent.note(silent_ids, self._clock.monotonic())
 
     async def probe(self) -> tuple[ProbeResult, ...]:
         """Pings each other host through the tunnels, records the outcome in the log and the metrics, and returns
@@ -125,10 +139,12 @@ class SelfCheck:
 
     def last_paths(self) -> ProbedPaths:
         """Returns how each other host answered the last pings, with the possible causes of failures on this host:
-        the address and routing conflicts found then, and how full the conntrack table is now.
+        the address and routing conflicts found then, and how full the conntrack table is now. The result also
+        names the tasks of other hosts that stay silent.
         """
-        paths = probed_paths(self._last_probes, self._state() or OverlayState())
-        return msgspec.structs.replace(paths, host=self._host_network())
+        paths = probed_paths(self._last_probes, self._state() or OverlayState(), self._narrow_ids)
+        silent_ids = tuple(sorted(self._silent_ids))
+        return msgspec.structs.replace(paths, host=self._host_network(), silent_task_ids=silent_ids)
 
     def _host_network(self) -> HostNetwork:
         return msgspec.structs.replace(

@@ -8,3 +8,5 @@ class Echo(msgspec.Struct, frozen=True):
 
     rtt_s: float = 0.0
     error: str = ""
+    #: The largest packet that was answered, if several sizes were tried, or else 0.
+    size_bytes: int = 0

@@ -18,7 +18,9 @@ from endurance.chores import ENGINES, Chore, check_chore, year
 from endurance.growth import SAVED_LOGS_S
 from endurance.project import Books
 from endurance.round import run_round
+from endurance.silences import inject_silences
 from endurance.upkeep import Upkeep
+from endurance.verdicts import observed
 from injection.injector import injected_hosts
 from support.env import require_binary
 from support.https import HttpsClient, acme_ca
@@ -78,6 +80,11 @@ def test_growth_is_bounded_in_a_calm_swarm(project: Books, hosts_tmpdir: Path, t
 def test_status_has_no_error_while_services_wait(project: Books) -> None:
     with project.phase(SEED):
         check_status(project)
+
+
+def test_injected_silences_reach_the_verdict(project: Books) -> None:
+    with project.phase(SEED), observed(project):
+        inject_silences(project.cluster)
 
 
 def test_injected_faults_end_no_daemon(project: Books) -> None:

@@ -24,7 +24,9 @@ from pyswarm.common.system.mount_table import containing_mount, parse_mounts, re
 from pyswarm.daemon.doctor.programs import listeners_in
 from pyswarm.gateway.engine import _engine_error
 from pyswarm.overlay.dns.upstream import name_servers_in
+from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.server import release_of
+from pyswarm.overlay.linux.container_sockets import passive_opens
 from pyswarm.overlay.linux.dockerd import makes_rules, start_time_in
 from pyswarm.overlay.proxy.log_format import access_entry
 from pyswarm.overlay.proxy.runtime_api import backend_connections
@@ -84,6 +86,7 @@ persistent_keepalive_interval=25
 allowed_ip=10.0.0.2/32
 errno=0
 """
+SNMP = "Tcp: MaxConn ActiveOpens PassiveOpens\nTcp: -1 4 7\nUdp: InDatagrams\nUdp: 2\n"
 SERVERS = "# pxname,svname,qcur,qmax,scur,smax,\nb0,t1.abc,0,0,3,9,\nb0,t2.def,0,0,0,1,\n"
 
 
@@ -190,6 +193,7 @@ TARGETS: dict[str, Target] = {
     },
     "process-stat": Target(start_time_in, lambda: [STAT], (ProcessLookupError,), share=1),
     "counters": Target(read_counters, texts(*COUNTERS), (OSError,), share=1),
+    "snmp": Target(lambda data: passive_opens(_text(data)), texts(SNMP), (OverlayError,), share=1),
     "ip": Target(read_links, objects(LINKS), (), "json", share=1),
     "engine-error": Target(read_engine_error, texts(*_ERRORS), (), share=1),
     "engine-options": Target(

@@ -42,7 +42,7 @@ from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.refusals import HostRefusals
 from pyswarm.common.types.usage import RequestCounts
-from pyswarm.overlay.api import BandwidthLimits, LocalIsolation, LocalNetwork, OverlayError, Sender
+from pyswarm.overlay.api import AcceptQueues, BandwidthLimits, LocalIsolation, LocalNetwork, OverlayError, Sender
 from support.deadline import Deadline
 
 #: A shell that ends at once when it is asked to.
@@ -145,8 +145,10 @@ async def until(probe: Callable[[], Any], what: str, timeout_s: float = 10.0) ->
 class RememberingOverlay:
     """Stands for the overlay and records what it is asked.
 
-    ``failures`` are raised by the next attachments, one each.
+    ``failures`` are raised by the next attachments, one each. ``queues`` are the sockets of every container.
     """
+
+    queues: AcceptQueues | None = None
 
     def __init__(self) -> None:
         self.networks: dict[str, LocalNetwork] = {}
@@ -192,6 +194,9 @@ class RememberingOverlay:
 
     def last_paths(self) -> ProbedPaths:
         return self.paths
+
+    async def accept_queues(self, pids: Sequence[int]) -> Mapping[int, AcceptQueues]:
+        return dict.fromkeys(pids, self.queues) if self.queues is not None else {}
 
     async def filter_rules(self) -> bytes:
         return b""

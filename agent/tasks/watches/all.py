@@ -8,6 +8,8 @@ from pyswarm.agent.tasks.watches.first_health import FirstHealth
 from pyswarm.agent.tasks.watches.first_writes import FirstWrites
 from pyswarm.agent.tasks.watches.interface import Wait, Watch, WatchedTask
 from pyswarm.agent.tasks.watches.listening import Listening
+from pyswarm.agent.tasks.watches.memory_kills import MemoryKills
+from pyswarm.agent.tasks.watches.port_faults import PortFaults
 from pyswarm.agent.tasks.watches.port_readiness import PortReadiness
 from pyswarm.agent.tasks.watches.sidecar_wait import SidecarWait
 
@@ -19,12 +21,16 @@ class Watches:
         self.disk = DiskLimit(watched.task, context.engine, context.clock)
         self.ports = PortReadiness(watched, context.clock)
         self.listening = Listening(watched, context.clock)
+        self.port_faults = PortFaults(watched, context)
+        self.memory_kills = MemoryKills(watched, context.clock)
         self.health = FirstHealth(watched, context.engine, context.clock)
         self.sidecar_wait = SidecarWait(context.clock)
         self._all: tuple[Watch, ...] = (
             self.disk,
             self.ports,
             self.listening,
+            self.port_faults,
+            self.memory_kills,
             self.health,
             self.sidecar_wait,
             FirstWrites(watched, image_volumes),

@@ -55,6 +55,11 @@ def service_ports(task: Task, image_port: int) -> frozenset[Port]:
     return _domain_ports(task, image_port) | declared_ports(task.ports, task.service_labels)
 
 
+def published_ports(task: Task, image_port: int) -> frozenset[Port]:
+    """Returns the container ports of the task's domains, and those that its service publishes."""
+    return _domain_ports(task, image_port) | declared_ports(task.ports, {})
+
+
 def _domain_ports(task: Task, image_port: int) -> frozenset[Port]:
     if task.domain_port is None:
         return frozenset()

@@ -33,6 +33,7 @@ from pyswarm.manager.monitoring.status.operations import running_operations
 from pyswarm.manager.monitoring.status.own_failures import CHECKS_PART, NodeFailure, failures_in
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
+from pyswarm.manager.monitoring.status.running_faults import SilentTasks
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
 from pyswarm.manager.monitoring.status.unrestorable import recorded_path_reports
 from pyswarm.manager.monitoring.status.unsent import unsent_path_reports
@@ -184,6 +185,10 @@ class StatusCollector:
         own = (as_failure("manager", failing) for failing in FAILURES.failing())
         return failures_in(self._store.view, self._node_id, own)
 
+    def silent_tasks(self) -> SilentTasks:
+        """Returns the tasks that the regular probes cannot reach."""
+        return self._observer.silent_tasks()
+
     async def current(self, caller: User | None) -> SwarmStatus:
         """Returns the status as the leader knows it, limited to the caller's stacks. The first few problems that
         name a failed task get its last log lines.
@@ -242,9 +247,10 @@ class StatusCollector:
     async def _collect(self, view: View, no_leader: NoLeader | None, checks: Checks) -> SwarmStatus:
         now, slices = timestamp(self._clock.now()), Slices(self._clock)
         services: list[ServiceHealth] = []
+        silent = self.silent_tasks()
         for service in list(view.services.values()):
             with checks.examining(service):
-                services.append(examine(view, service, now))
+                services.append(examine(view, service, now, silent))
             await slices.pause()
         placements = await self._explain_placements(view, services, slices, checks)
         # A follower has a connection to the leader only, or to all managers while it asks for their votes.

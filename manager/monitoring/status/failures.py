@@ -54,7 +54,8 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
             after_label(error).removeprefix(image).removeprefix(": ") if names_image else error,
         )
     if TaskCause.OUT_OF_MEMORY in status.causes:
-        return _out_of_memory(name, task, host)
+        explanation = explain_lack_of_memory(task, host, "the task")
+        return explanation._replace(cause=explanation.cause + _exit_code(task))
     if TaskCause.UNHEALTHY in status.causes:
         return Explanation(
             "fails its health check",
@@ -139,19 +140,20 @@ def _exit_code(task: Task) -> str:
     return f" Its exit code was {container.exit_code}." if container is not None and container.exit_code else ""
 
 
-def _out_of_memory(name: str, task: Task, host: str) -> Explanation:
+def explain_lack_of_memory(task: Task, host: str, victim: str) -> Explanation:
+    """Returns why the kernel has killed ``victim``, which is the task or some of its processes, and a remedy."""
     limit_bytes = task.spec.resources.limits.memory_bytes
     if limit_bytes:
-        cause = f"The kernel killed the task on {host} at its memory limit of {human_bytes(limit_bytes)}."
+        cause = f"The kernel killed {victim} on {host} at its memory limit of {human_bytes(limit_bytes)}."
         remedy = "Raise the limit, or make the application use less."
         memory = option("--limit-memory", f"{2 * limit_bytes // _MIB}M")
     else:
-        cause = f"The kernel killed the task, as node {host} had no memory left."
+        cause = f"The kernel killed {victim}, as node {host} had no memory left."
         remedy = "Reserve the memory that the service needs, so that it is placed on a node with enough."
         memory = option("--reserve-memory", "SIZE")
     return Explanation(
         "runs out of memory",
-        cause + _exit_code(task),
+        cause,
         remedy,
-        (command_line("pyswarm service update", memory, name),),
+        (command_line("pyswarm service update", memory, task.service_name),),
     )

@@ -7,6 +7,7 @@ from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.services.task_texts import split_note
 from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.types.task import MADE_BY_RESTART
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.taskhistory import held_for
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure
@@ -28,7 +29,7 @@ def explain_missing(
     status, host = task.status, view.nodes.display_name(task.node_id)
     if status.state.ended:
         return explain_failure(service, task, host, is_repeated=False)
-    if old := next((t for t in view.tasks.by_slot(service.id, task.slot_key) if is_stopping(view, t)), None):
+    if old := _stopping_predecessor(view, task):
         old_host = view.nodes.display_name(old.node_id)
         cause = f"The previous task of {task.name} was told to stop, and still runs on {old_host}."
         remedy, detail = f"Run 'pyswarm doctor' on {old_host}.", _last_errors(view, old, failures)
@@ -60,6 +61,49 @@ def explain_missing(
         return Explanation("is slow to start", f"{state} Its container runs.", remedy, (logs,), detail)
     remedy = f"Run 'pyswarm doctor' on {host if task.is_placed else 'the leader'}."
     return Explanation(lack, f"The cause is not known. {state}", remedy, why, detail)
+
+
+def explain_outage(
+    view: View, service: Service, task: Task, failures: Iterable[NodeFailure], now: datetime
+) -> Explanation:
+    """Returns what a server without a ready task waits for, while that wait is still within its terms. ``task`` is
+    the newest task of a replica.
+    """
+    name, host = service.spec.name, view.nodes.display_name(task.node_id)
+    logs = command_line("pyswarm service logs --tail 50", name)
+    if old := _stopping_predecessor(view, task):
+        return Explanation(
+            "is down, and waits for its old task to stop",
+            f"The previous task of {task.name} was told to stop, and gets no new connections. It still runs on "
+            f"{view.nodes.display_name(old.node_id)}, and has a grace period of {old.stop_grace_s:g} s.",
+            "Make the application end at its stop signal, or shorten the stop grace period. With the update order "
+            "start-first, the next update starts the new task first.",
+            (logs,),
+        )
+    if task.status.state is TaskState.STARTING and task.status.has_process:
+        awaited = "opened its port" if TaskCause.AWAITS_PORT in task.status.causes else "passed its health check"
+        return Explanation(
+            "is down, and waits for its new task to become ready",
+            f"The container of {task.name} runs on {host}, and has not {awaited} yet.",
+            "Wait, or fix the application or its health check.",
+            (logs,),
+            task.status.err,
+        )
+    delay_s = task.spec.restart_policy.effective_delay_s
+    if task.reason == MADE_BY_RESTART and (now - task.created_at).total_seconds() < delay_s:
+        return Explanation(
+            "is down, and waits for its restart delay",
+            f"The previous task of {task.name} has ended, and the next task starts {delay_s:g} s after that.",
+            "Find out from the log why the task has ended. The second command starts a new task at once.",
+            (logs, command_line("pyswarm service update --force", name)),
+        )
+    return explain_missing(view, service, task, "is down", failures, now)
+
+
+def _stopping_predecessor(view: View, task: Task) -> Task | None:
+    return next(
+        (old for old in view.tasks.by_slot(task.service_id, task.slot_key) if is_stopping(view, old)), None
+    )
 
 
 def _last_errors(view: View, task: Task, failures: Iterable[NodeFailure]) -> str:

@@ -50,6 +50,8 @@ _RENAMING_TIME = timedelta(minutes=1)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
 _MAC_CHARS = 17
+#: A host probes at most this many tasks in a round.
+_MAX_SILENT = 200
 
 
 class NodeObserver:
@@ -68,6 +70,8 @@ class NodeObserver:
         #: What each node's firewall blocks, and the faults of each node's own network, by node ID.
         self.firewall_faults: dict[str, str] = {}
         self.host_networks: dict[str, paths.HostNetwork] = {}
+        #: The tasks that each node's probes cannot reach, by node ID.
+        self._silent_ids: dict[str, tuple[str, ...]] = {}
         #: When a fault in ``host_networks`` last explained a node's failing probes.
         self._explained_at: dict[str, datetime] = {}
         self.usages: dict[str, VolumeUsage] = {}
@@ -90,7 +94,15 @@ class NodeObserver:
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at, self.keeper_faults = {}, {}, {}
         self.unsent, self.exposed, self._listed_at, self.outdated_uses = {}, {}, {}, {}
-        self._renamed_ids = set()
+        self._renamed_ids, self._silent_ids = set(), {}
+
+    def silent_tasks(self) -> dict[str, list[str]]:
+        """Returns the IDs of the nodes whose probes cannot reach a task, by the task's ID."""
+        found: dict[str, list[str]] = {}
+        for node_id, task_ids in self._silent_ids.items():
+            for task_id in task_ids:
+                found.setdefault(task_id, []).append(node_id)
+        return found
 
     def renaming_ids(self) -> set[str]:
         """Returns the nodes that have just come back, and of whose unsent data ``unsent`` may have only a part."""
@@ -144,8 +156,8 @@ class NodeObserver:
 
     async def _ask_failed_paths(self) -> list[FailedPath]:
         """Asks a sample of the nodes for the results of their probes to the other nodes, and returns the failing
-        network paths that no other fault explains. Also notes the faults of firewalls and host networks that the
-        nodes report.
+        network paths that no other fault explains. Also notes the faults of firewalls and host networks, and the
+        silent tasks, that the nodes report.
         """
         ready = [node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         now = timestamp(self._clock.now())
@@ -158,6 +170,10 @@ class NodeObserver:
         answers = await self._queries.ask_all(NETWORK_PATHS, dict.fromkeys(asked_ids), at_most_s=_TIMEOUT_S)
         reports = answers.replies
         self._note_firewalls(reports)
+        silent_ids = self._silent_ids | {
+            node_id: r.silent_task_ids[:_MAX_SILENT] for node_id, r in reports.items()
+        }
+        self._silent_ids = {node.id: silent_ids[node.id] for node in settled.values() if silent_ids.get(node.id)}
         failed: list[FailedPath] = []
         for node in ready:
             if node.id in reports:
@@ -198,7 +214,7 @@ class NodeObserver:
         in_turn = self._in_turn(ready_ids)
         self._next += SAMPLE_NODES
         path_ends = [end for path in self.failed_paths for end in (path.target, path.source)]
-        suspects = dict.fromkeys([*self.host_networks, *path_ends, *self.firewall_faults])
+        suspects = dict.fromkeys([*self.host_networks, *path_ends, *self.firewall_faults, *self._silent_ids])
         return (*in_turn, *islice(suspects, SAMPLE_NODES))
 
     def _note_host_networks(self, reports: Mapping[str, paths.ProbedPaths]) -> set[str]:

@@ -27,10 +27,17 @@ from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.consensus.state.taskhistory import update_despite_pause
 from pyswarm.manager.monitoring.status.canaries import undo_command
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure, explain_unready
-from pyswarm.manager.monitoring.status.missing_tasks import explain_missing
+from pyswarm.manager.monitoring.status.missing_tasks import explain_missing, explain_outage
 from pyswarm.manager.monitoring.status.open_ports import bypassed_protection, ignored_label
 from pyswarm.manager.monitoring.status.own_failures import NodeFailure
-from pyswarm.manager.monitoring.status.shortfall import Shortfall, shortfall_of
+from pyswarm.manager.monitoring.status.running_faults import (
+    SilentTasks,
+    explain_repeated_kills,
+    explain_unresponsive,
+    faulty_tasks,
+    is_unresponsive,
+)
+from pyswarm.manager.monitoring.status.shortfall import Shortfall, outage_of, shortfall_of
 from pyswarm.manager.monitoring.status.slots import (
     PLACEMENT_GRACE,
     SlotTrouble,
@@ -58,7 +65,8 @@ class ServiceHealth(NamedTuple):
     in trouble, for example because their tasks fail or find no node.
 
     ``shortfall`` is the verdict on the tasks that it lacks, which the troubles explain. ``no_node`` says why a
-    global service has no task at all, and is otherwise empty.
+    global service has no task at all, and is otherwise empty. ``faulty`` has the ready tasks that are unresponsive
+    or have lost a process, and ``silent`` says which tasks the probes cannot reach.
     """
 
     service: Service
@@ -66,6 +74,18 @@ class ServiceHealth(NamedTuple):
     troubles: list[SlotTrouble]
     shortfall: Shortfall = Shortfall()
     no_node: str = ""
+    faulty: Sequence[Task] = ()
+    silent: SilentTasks = {}
+
+    @property
+    def unresponsive(self) -> list[Task]:
+        """The tasks that count as ready, and do not answer."""
+        return [task for task in self.faulty if is_unresponsive(task, self.silent)]
+
+    @property
+    def is_unresponsive(self) -> bool:
+        """Whether the service has ready tasks, and none of them answers."""
+        return len(self.unresponsive) >= max(self.counts.running_tasks, 1)
 
     @property
     def unplaced(self) -> Task | None:
@@ -74,14 +94,16 @@ class ServiceHealth(NamedTuple):
 
     @property
     def is_down(self) -> bool:
-        """Whether the service is in trouble and has no running task, or is a job in trouble, so that the services
-        that depend on it cannot work.
+        """Whether the service is in trouble and has no running task, is a job in trouble, or is unresponsive, so
+        that the services that depend on it cannot work.
         """
+        if self.is_unresponsive:
+            return True
         is_in_trouble = bool(self.troubles or self.no_node or self.shortfall.overdue)
         return is_in_trouble and (self.service.spec.mode.is_job or not self.counts.running_tasks)
 
 
-def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
+def examine(view: View, service: Service, now: datetime, silent: SilentTasks | None = None) -> ServiceHealth:
     """Examines all tasks of a service, and returns their counts and the replicas (slots) that are in trouble, for
     example because their tasks fail or find no node. A stopped service has no troubles.
     """
@@ -93,7 +115,10 @@ def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
     is_late = is_empty and now - service.updated_at > PLACEMENT_GRACE
     no_node = why_no_node(service, list(view.nodes.values())) if is_late else ""
     troubles = slot_troubles(view, service, now) or schedule_troubles(view, service, now)
-    return ServiceHealth(service, counts, _with_missing(troubles, shortfall), shortfall, no_node)
+    troubles, silent = _with_missing(troubles, shortfall), silent or {}
+    return ServiceHealth(
+        service, counts, troubles, shortfall, no_node, faulty_tasks(view, service, silent), silent
+    )
 
 
 def _with_missing(troubles: list[SlotTrouble], shortfall: Shortfall) -> list[SlotTrouble]:
@@ -124,6 +149,58 @@ def service_problem(
     explanation of why it finds no node for a task of the service, if there is such a task. ``failures``
     are the errors of pyswarm's own parts that the caller may see.
     """
+    service = health.service
+    of_tasks = _lack_problem(view, health, placement, now, failures)
+    if of_tasks is not None and of_tasks.severity is Severity.ERROR:
+        return of_tasks
+    of_update = _update_problem(view, service, now) if of_tasks is None else None
+    problem = _worst(
+        of_tasks,
+        _outage_problem(view, health, now, failures),
+        _running_problem(view, health, now),
+        _warning(service, ignored_label(service)),
+        of_update,
+    )
+    return problem or _warning(service, bypassed_protection(view, service))
+
+
+def _worst(*problems: Problem | None) -> Problem | None:
+    """Returns the first error among the problems, or else the first warning, or None."""
+    return min(filter(None, problems), key=lambda problem: problem.severity is not Severity.ERROR, default=None)
+
+
+def _warning(service: Service, explanation: Explanation | None, since: datetime | None = None) -> Problem | None:
+    return _problem(service, explanation, since, severity=Severity.WARNING) if explanation else None
+
+
+def _outage_problem(
+    view: View, health: ServiceHealth, now: datetime, failures: Sequence[NodeFailure] = ()
+) -> Problem | None:
+    """Returns the warning about a server that is down, whatever its excuse, or None."""
+    service = health.service
+    outage = outage_of(view, service, health.counts, now)
+    if outage is None or outage.task is None:
+        return None
+    return _warning(service, explain_outage(view, service, outage.task, failures, now), outage.since)
+
+
+def _running_problem(view: View, health: ServiceHealth, now: datetime) -> Problem | None:
+    """Returns the problem of ready tasks that are unresponsive or keep losing processes, or None."""
+    if unresponsive := health.unresponsive:
+        explanation = explain_unresponsive(view, unresponsive, health.counts.running_tasks, health.silent)
+        severity = Severity.ERROR if health.is_unresponsive else Severity.WARNING
+        return _problem(health.service, explanation, None, severity=severity)
+    return _warning(health.service, explain_repeated_kills(view, health.faulty, now))
+
+
+def _lack_problem(
+    view: View,
+    health: ServiceHealth,
+    placement: TaskDiagnosis | None,
+    now: datetime,
+    failures: Sequence[NodeFailure] = (),
+) -> Problem | None:
+    """Returns the problem of replicas that are in trouble, or lack a ready task without an excuse, or None."""
     service, overdue = health.service, health.shortfall.overdue
     if health.troubles:
         repaired_at = _dependencies_started_at(view, service)
@@ -146,27 +223,28 @@ def service_problem(
         return _problem(
             service, explain_missing(view, service, None, _lack(health), failures, now), overdue[0].since
         )
-    if ignored := ignored_label(service):
-        return _problem(service, ignored, None, severity=Severity.WARNING)
-    problem = _update_problem(view, service, now)
-    if problem is None and (bypassed := bypassed_protection(view, service)):
-        return _problem(service, bypassed, None, severity=Severity.WARNING)
-    return problem
+    return None
 
 
-def failure_problem(view: View, service: Service, slots: Container[int | str], now: datetime) -> Problem | None:
-    """Returns what the status says about the tasks in ``slots`` that fail or do not become ready, or about the
-    service's failed update. Returns None if there is no such problem.
+def failure_problem(
+    view: View, service: Service, slots: Container[int | str], now: datetime, silent: SilentTasks | None = None
+) -> Problem | None:
+    """Returns what the status says about the tasks in ``slots`` that fail, do not become ready or do not answer,
+    or about the service's outage or failed update. Returns None if there is no such problem.
     """
-    health = examine(view, service, now)
+    health = examine(view, service, now, silent)
+    is_asked = any(task.slot_key in slots for task in health.faulty)
+    of_running = _running_problem(view, health, now) if is_asked else None
     if all(trouble.symptom is Symptom.MISSING for trouble in health.troubles):
-        return _update_problem(view, service, now)
+        outage = None if health.shortfall.overdue else _outage_problem(view, health, now)
+        return _worst(outage, of_running, _update_problem(view, service, now))
     troubles = [
         trouble
         for trouble in health.troubles
         if trouble.symptom in (Symptom.FAILING, Symptom.UNREADY) and trouble.task.slot_key in slots
     ]
-    return service_problem(view, health._replace(troubles=troubles), None, now) if troubles else None
+    failing = _lack_problem(view, health._replace(troubles=troubles), None, now) if troubles else None
+    return _worst(failing, of_running)
 
 
 def _lack(health: ServiceHealth) -> str:

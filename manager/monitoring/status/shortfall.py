@@ -5,6 +5,8 @@
 - Only the excuses in this module put the error off, and each excuse ends: a start within its terms, an old task
   within its stop grace period, a wait for a service that has such an excuse, a wait of up to ``START_GRACE``
   for a running job, and a restart delay after an exit with 0. So a cause that nobody has foreseen is an error too.
+- An excuse only puts off the error. A server that has served before, and has had no ready task for
+  ``OUTAGE_GRACE``, has an outage, which is at least a warning.
 - A replica needs no task if its service is stopped, or if it has finished (``common/services/replicas.py``). Jobs
   are not judged here.
 
@@ -16,12 +18,14 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from pyswarm.common.causes import OVERDUE_CAUSES
+from pyswarm.common.docker.update_order import serves_clients
 from pyswarm.common.services.replicas import (
     STEP_TIME,
     ServiceReplica,
     ended_at,
     event_at,
     has_run,
+    lacking_since,
     ready_until,
     replicas_of,
 )
@@ -96,14 +100,45 @@ def shortfall_of(view: View, service: Service, counts: ServiceStatus, now: datet
         if overdue and now - _last_gain(serving) <= PROGRESS_GRACE:
             overdue = []
     else:
-        lost_at = max((ready_until(t, view.nodes.get(t.node_id)) for t in tasks if has_run(t)), default=EPOCH)
-        grace = OUTAGE_GRACE if now - lost_at > OUTAGE_GRACE else PROGRESS_GRACE
+        grace = OUTAGE_GRACE if now - _lost_at(view, tasks) > OUTAGE_GRACE else PROGRESS_GRACE
         overdue = [gap for gap in unexcused if now - gap.since > grace]
     condition = updating or (Condition.STARTING if gaps else min(resting, default=None))
     # A global service does not count the nodes on which it has finished.
     counted = [each for each in resting if not (service.spec.mode.is_global and each is Condition.FINISHED)]
     overdue.sort(key=lambda gap: gap.since)
     return Shortfall(overdue, len(counted), len(gaps) - len(unexcused), condition, gaps)
+
+
+def outage_of(view: View, service: Service, counts: ServiceStatus, now: datetime) -> Gap | None:
+    """Returns the replica that a server with an outage has lacked longest, and since when the server has had no
+    ready task. Returns None for any other service.
+    """
+    if counts.running_tasks or service.spec.mode.is_job or not serves_clients(service):
+        return None
+    tasks = view.tasks.by_service(service.id)
+    if is_stopped(view, service) or not any(map(_shows_past_service, tasks)):
+        return None
+    gaps = [
+        Gap(replica.task, lacking_since(replica.task, replica.tasks, view.nodes.get))
+        for replica in replicas_of(service, tasks, view.nodes.get, now)
+        if replica.state is not ReplicaHealth.FINISHED
+    ]
+    if not gaps:
+        return None
+    oldest = min(gaps, key=lambda gap: gap.since)
+    since = max(oldest.since, _lost_at(view, tasks))
+    return Gap(oldest.task, since) if now - since > OUTAGE_GRACE else None
+
+
+def _shows_past_service(task: Task) -> bool:
+    """Returns whether the task was ready at some time, or remembers an earlier task that was ready."""
+    statuses = (task.status, *(failure.status for failure in task.past_failures))
+    return bool(task.replaces) or any(status.running_since is not None for status in statuses)
+
+
+def _lost_at(view: View, tasks: Sequence[Task]) -> datetime:
+    """Returns when the last of these tasks, none of which is ready, ceased to be ready."""
+    return max((ready_until(task, view.nodes.get(task.node_id)) for task in tasks if has_run(task)), default=EPOCH)
 
 
 def is_stopping(view: View, task: Task) -> bool:

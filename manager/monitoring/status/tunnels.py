@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import abridged
 from pyswarm.common.types import NodeState
@@ -28,8 +30,8 @@ class FailedPath(NamedTuple):
 
 
 def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[set[str], Problem]]:
-    """Yields errors for blocked overlay tunnels between hosts, each with the IDs of the nodes at the ends of the
-    failing network paths.
+    """Yields errors for overlay tunnels between hosts that are blocked or drop large packets, each with the IDs of
+    the nodes at the ends of the failing network paths.
 
     The first error blames the host that is part of the most failing paths. Each further error does the same for
     the paths that are left, up to ``MAX_BLAMED`` errors.
@@ -42,22 +44,33 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
             return
         blamed = min(counts, key=lambda node_id: (-counts[node_id], ready[node_id].display_name))
         paths = [path for path in left if blamed in (path.source, path.target)]
+        paths.sort(key=lambda path: path.kind.lost_bytes)  # A blocked path is named first.
         left = [path for path in left if blamed not in (path.source, path.target)]
         ends = {node_id for path in paths for node_id in (path.source, path.target)}
         name = ready[blamed].display_name
         peers = abridged(sorted(ready[node_id].display_name for node_id in ends - {blamed}), MAX_NAMED)
+        kind = paths[0].kind
         problem = Problem(
             severity=Severity.ERROR,
             kind="network",
             subject_id=blamed,
             name=name,
             title=f"The tunnel between {name} and {peers} is blocked",
-            cause=f"The hosts are up, but probes through the tunnel fail: {paths[0].kind.error}. "
+            cause=f"The hosts are up, but probes through the tunnel fail: {kind.error}. "
             "Their tasks cannot reach each other.",
-            remedy=f"Allow {_failing_ports(view, paths[0].kind)} between these hosts in all firewalls, "
+            remedy=f"Allow {_failing_ports(view, kind)} between these hosts in all firewalls, "
             f"starting with that of {name}. Then check again.",
             commands=(command_line("pyswarm network check"),),
         )
+        if kind.lost_bytes:
+            problem = replace(
+                problem,
+                title=f"The tunnel between {name} and {peers} drops large packets",
+                cause=f"Probes of {kind.lost_bytes} bytes get no answer, although small probes do. Connections "
+                "between the hosts' tasks open, and then hang.",
+                remedy="Raise the MTU of the network between these hosts, or lower the swarm's MTU. The command "
+                "measures the path, and names the setting.",
+            )
         yield ends, problem
 
 

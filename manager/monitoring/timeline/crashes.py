@@ -1,10 +1,11 @@
-"""Decides how the timeline tells of tasks that end by themselves. Pure.
+"""Decides how the timeline tells of tasks that end by themselves, and of killed processes. Pure.
 
 - The crashes of a service with one exit code and cause are one entry, whichever replica has crashed. The entry
   names the first of these tasks, whose log the hosts keep longest.
 - A new entry begins after a pause of ``SERIES_GAP_S``, and with the first task of a changed service.
 - An exit with 0 is a crash only if the task was to keep running, and is restarted at once.
 - The task of ``compose run`` is left out. Its user gets the exit code, and each run would be a new entry.
+- The kills of a service's processes for lack of memory, which their tasks have outlived, are one entry too.
 """
 
 from datetime import timedelta
@@ -71,10 +72,32 @@ def crash_entry(tx: Transaction, timeline: Timeline, task: Task) -> TimelineEntr
         nodes=(node,),
         task_id=task.id if _exit_code(status) is not None and not is_interrupted else "",
     )
+    return _in_series(tx, timeline, task, entry)
+
+
+def memory_kill_entry(tx: Transaction, timeline: Timeline, task: Task, kills: int) -> TimelineEntry:
+    """Returns the entry that counts further ``kills`` of a task's processes."""
+    entry = TimelineEntry(
+        id=f"{task.id}/kill/{task.status.memory_kills}",
+        kind=TimelineKind.MEMORY_KILL,
+        type="service",
+        name=task.service_name,
+        text="The kernel killed a process for lack of memory, and its task went on",
+        at=tx.now,
+        count=kills,
+        key=task.service_id,
+        stacks=(stack_of(task, tx.view),),
+        nodes=(tx.view.nodes.display_name(task.node_id),),
+    )
+    return _in_series(tx, timeline, task, entry)
+
+
+def _in_series(tx: Transaction, timeline: Timeline, task: Task, entry: TimelineEntry) -> TimelineEntry:
+    """Returns the new entry about a task, or the entry of its series with the new entry added."""
     if (earlier := _series_of(tx, timeline, task, entry)) is None:
         return entry
-    nodes = tuple(dict.fromkeys((*earlier.nodes, node)))[:MAX_NODES]
-    return replace(earlier, until=tx.now, count=earlier.count + 1, nodes=nodes)
+    nodes = tuple(dict.fromkeys((*earlier.nodes, *entry.nodes)))[:MAX_NODES]
+    return replace(earlier, until=tx.now, count=earlier.count + entry.count, nodes=nodes)
 
 
 def _series_of(tx: Transaction, timeline: Timeline, task: Task, crash: TimelineEntry) -> TimelineEntry | None:

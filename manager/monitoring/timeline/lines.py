@@ -107,7 +107,7 @@ def _joins(group: Sequence[TimelineEntry], entry: TimelineEntry) -> bool:
 
 def _line(entry: TimelineEntry, view: View, now: datetime) -> TimelineLine:
     remarks = [f"{entry.count} times"] if entry.count > 1 else []
-    if entry.kind in (TimelineKind.CRASH, TimelineKind.INTERRUPTION):
+    if entry.kind in (TimelineKind.CRASH, TimelineKind.INTERRUPTION, TimelineKind.MEMORY_KILL):
         remarks.append(f"on {abridged(entry.nodes, _MAX_NODES_NAMED)}")
     if entry.deployment:
         remarks.append(f"deployment {entry.deployment}{_rollback_remark(entry)}")

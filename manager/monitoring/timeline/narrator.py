@@ -22,7 +22,7 @@ from pyswarm.common.volumes.names import split_ref
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.consensus.state.timeline import Timeline, affected_by_name
 from pyswarm.manager.monitoring.timeline.changes import change_entries
-from pyswarm.manager.monitoring.timeline.crashes import crash_entry, has_crashed
+from pyswarm.manager.monitoring.timeline.crashes import crash_entry, has_crashed, memory_kill_entry
 from pyswarm.manager.monitoring.timeline.entries import (
     MAX_TEXT_CHARS,
     SCHEDULED_GAP,
@@ -67,7 +67,11 @@ def _entries(tx: Transaction, timeline: Timeline, user: str | None) -> Iterator[
     if user is not None:
         yield from change_entries(tx, user)
     for old, new in tx.changed("task"):
-        if isinstance(old, Task) and isinstance(new, Task) and has_crashed(old, new):
+        if not (isinstance(old, Task) and isinstance(new, Task)):
+            continue
+        if (kills := new.status.memory_kills - old.status.memory_kills) > 0:
+            yield memory_kill_entry(tx, timeline, new, kills)
+        if has_crashed(old, new):
             yield crash_entry(tx, timeline, new)
     yield from left_data_entries(tx, timeline)
     for old, new in tx.changed("service"):

@@ -32,6 +32,8 @@ def relevant(task: Task) -> tuple[object, ...]:
         task.domain_target,
         task.status.has_listened,
         task.status.open_ports,
+        task.status.port_fault,
+        task.status.memory_kills,
         task.inherited_ports,
         task.unnamed_volumes,
     )

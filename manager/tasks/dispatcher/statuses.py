@@ -10,12 +10,14 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import previous_release
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
 from pyswarm.common.types.failures import FailedObject
+from pyswarm.common.types.task import REPEATED_KILLS
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction
 from pyswarm.manager.consensus.state.retries import PASSING_ERRORS
 from pyswarm.manager.resources.volume_records import note_created, release_rejected
@@ -65,6 +67,9 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     reported = replace(reported, image_port=port, traits=traits, image_volumes={}, declared_paths=None)
     reported = replace(reported, has_listened=reported.has_listened or known.has_listened)
     reported = replace(reported, image_digests=reported.image_digests or known.image_digests)
+    kills = max(reported.memory_kills, known.memory_kills)
+    killed_at = known.memory_killed_at + (at,) * min(kills - known.memory_kills, REPEATED_KILLS)
+    reported = replace(reported, memory_kills=kills, memory_killed_at=killed_at[-REPEATED_KILLS:])
     status = replace(reported, running_since=since, ended_at=ended)
     repeated = replace(status, timestamp=known.timestamp, running_since=known.running_since)
     return None if repeated == known else status
@@ -169,6 +174,8 @@ class StatusWriter:
 def _apply(tx: Transaction, task: Task, heard: StatusReport) -> None:
     """Stores a report about a task that has not ended, together with what it says about the task's volumes."""
     reported = heard.status
+    if (reported.port_fault or reported.memory_kills) and not tx.can_store(previous_release.NEW_FORMAT):
+        reported = replace(reported, port_fault=None, memory_kills=0)
     if reported.image_volumes:
         if outdated := record_written(tx, task, reported.image_volumes):
             replace_outdated(tx, outdated)

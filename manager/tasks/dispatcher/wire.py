@@ -278,6 +278,8 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
     _check_port_status(given.port_status)
     if not 0 <= given.image_port < 2**16:
         raise InvalidArgument("the status has an impossible port of the image")
+    if not 0 <= given.memory_kills < _MAX_INT32:
+        raise InvalidArgument("the status has an impossible number of kills")
     return replace(
         given,
         timestamp=_plausible(given.timestamp, now),

@@ -61,8 +61,8 @@ async def test_regular_probes_ask_tasks_and_checks_ask_all_containers() -> None:
         name = "pyswarm_overlay_containers"
         return metrics.get_sample_value(f"{name}_asked"), metrics.get_sample_value(f"{name}_silent")
 
-    await check.watch(["n2"])
+    assert await check.watch(["n2"]) == {"t23"}
     assert told() == (2, 1), "the user's own may be stopped"
     reached.add("10.0.2.3")
-    await check.watch(["n2"])
+    assert not await check.watch(["n2"])
     assert told() == (2, 0)

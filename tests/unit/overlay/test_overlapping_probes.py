@@ -5,13 +5,13 @@ from unittest import mock
 
 import pytest
 
-from pyswarm.common.types import ProbeResult
+from pyswarm.common.types import ProbeResult, TransportProbe
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.overlay.checks.selfcheck import SelfCheck
-from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
 
 
-def _self_check(clock: mock.Mock, hosts: mock.Mock) -> SelfCheck:
+def _self_check(clock: mock.Mock, hosts: mock.Mock, paths: mock.Mock | None = None) -> SelfCheck:
     unused = mock.Mock()
     return SelfCheck(
         node_id="n1",
@@ -19,9 +19,9 @@ def _self_check(clock: mock.Mock, hosts: mock.Mock) -> SelfCheck:
         metrics=unused,
         repairs=unused,
         resolver=unused,
-        state=OverlayState,
+        state=lambda: OverlayState(nodes={"n2": NodeEntry("n2", "h2", "192.0.2.2", 2)}),
         hosts=hosts,
-        paths=unused,
+        paths=paths or unused,
         idle=unused,
         pids=unused,
         check_networks=unused,
@@ -59,3 +59,27 @@ async def test_a_slow_probe_does_not_replace_the_result_of_a_later_probe() -> No
     may_end.set()
     await slow
     assert check.last_paths().host.diverting_device == ""
+
+
+async def test_silent_tasks_and_lost_large_packets_are_reported_once_they_last() -> None:
+    whole, narrow = (
+        (ProbeResult("n2", True, 1, "", (TransportProbe("vxlan", True, 1450, n),)),) for n in (1450, 84)
+    )
+    are_faulty = [True, False, True, True, True, True, False]
+    now_s, reports = 0.0, []
+
+    async def sleep(delay_s: float) -> None:
+        nonlocal now_s
+        now_s += delay_s + 0.01
+        paths = check.last_paths()
+        reports.append((sum(kind.lost_bytes for kind in paths.kinds), paths.silent_task_ids))
+        if len(reports) == len(are_faulty) + 2:
+            raise asyncio.CancelledError
+
+    probe = mock.AsyncMock(side_effect=[whole, *(narrow if is_faulty else whole for is_faulty in are_faulty)])
+    watch = mock.AsyncMock(side_effect=[{"t"} if is_faulty else set() for is_faulty in are_faulty])
+    hosts = mock.Mock(probe=probe, conflicts=mock.AsyncMock(return_value=HostNetwork()))
+    check = _self_check(mock.Mock(sleep=sleep, monotonic=lambda: now_s), hosts, mock.Mock(watch=watch))
+    with pytest.raises(asyncio.CancelledError):
+        await check.run()
+    assert reports[2:] == [(0, ())] * 4 + [(1450, ()), (1450, ("t",)), (0, ())]

@@ -8,7 +8,7 @@ from support.agents import a_task, until
 from support.fake_engine import FakeEngine
 from support.worker_bench import NODE, bench, wanted
 
-from pyswarm.agent.engine.interruptions import stop_signal_in
+from pyswarm.agent.engine.interruptions import has_outlived_oom, stop_signal_in
 from pyswarm.agent.host.engine_monitor import AUDIT_S
 from pyswarm.common.types import TaskState
 
@@ -54,6 +54,22 @@ def test_signals_for_reloading_do_not_count_unless_they_are_the_stop_signal(
 ) -> None:
     events = [{"Action": "kill", "Actor": {"Attributes": {"signal": number}}} for number in sent]
     assert stop_signal_in([*events, {"Action": "die"}], own) == found
+
+
+@pytest.mark.parametrize(
+    ("actions", "exit_code", "has_outlived"),
+    [
+        (["oom", "die"], 1, False),
+        (["die"], 3, True),
+        (["kill", "die"], 137, True),
+        ([], 3, True),
+        ([], 137, False),
+    ],
+)
+def test_only_a_kill_just_before_an_exit_explains_it(
+    actions: list[str], exit_code: int, has_outlived: bool
+) -> None:
+    assert has_outlived_oom([{"Action": action} for action in actions], exit_code) == has_outlived
 
 
 async def test_a_task_does_not_serve_while_its_container_is_paused(tmp_path: Path) -> None:

@@ -92,6 +92,19 @@ def watch_status(world: World, seconds: float) -> int:
     return writes
 
 
+def test_the_kills_of_a_living_task_are_one_entry(world: World) -> None:
+    create(world, "web")
+
+    def report(kills: int, tx: Transaction) -> None:
+        (task,) = tx.view.tasks.values()
+        tx.update(replace(task, status=replace(task.status, memory_kills=kills)))
+
+    for kills in (1, 3):
+        world.run(world.store.update(partial(report, kills)))
+    told = "The kernel killed a process for lack of memory, and its task went on (3 times on h1)"
+    assert texts(world, kind="memory-kill") == [told]
+
+
 def test_a_crash_loop_is_one_entry_that_outlasts_its_leader_and_names_the_first_log(world: World) -> None:
     create(world, "web", "--replicas=2")
     first = end(world, "web", 137, TaskCause.OUT_OF_MEMORY)[0]

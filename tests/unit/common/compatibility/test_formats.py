@@ -12,6 +12,7 @@ from support.state_objects import add, service
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.causes import PortFault
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT, decode_spec, encode_spec, format_of
 from pyswarm.common.errors import FailedPrecondition
@@ -35,6 +36,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     Since,
     Task,
+    TaskStatus,
     User,
 )
 from pyswarm.common.types.backup import Backup, ForeignBackup, Snapshot
@@ -214,6 +216,13 @@ def test_the_encoding_of_canaries_has_not_changed(canaries: Canaries, file: str)
     golden = (GOLDEN / file).read_text().strip()
     assert is_encoded_as(entry.encode_object(stored), golden)
     assert entry.decode_object("service", msgspec.Raw(bytes.fromhex(golden))) == stored
+
+
+def test_the_encoding_of_the_faults_of_a_running_task_has_not_changed() -> None:
+    status = TaskStatus(port_fault=PortFault.STALLED, memory_kills=3, memory_killed_at=(EPOCH,))
+    stored, golden = Task(id="t", status=status), (GOLDEN / "task_faults_v11.hex").read_text().strip()
+    assert is_encoded_as(entry.encode_object(stored), golden)
+    assert entry.decode_object("task", msgspec.Raw(bytes.fromhex(golden))) == stored
 
 
 def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None:

@@ -106,3 +106,22 @@ async def test_a_firewall_is_a_problem_until_its_host_reports_it_no_more() -> No
     assert problem.cause == "The chain forward drops all."
     await observer.observe()
     assert not observer.firewall_faults
+
+
+async def test_a_task_is_silent_until_no_host_reports_it() -> None:
+    reports = {"h1": ProbedPaths(silent_task_ids=("t",)), "h2": ProbedPaths(silent_task_ids=("t",))}
+
+    async def ask_all(query: object, requests: Mapping[str, None], **_limits: float) -> Answers[ProbedPaths]:
+        return Answers(dict(reports) if query is NETWORK_PATHS and requests else {}, {})
+
+    store: Any = SimpleNamespace(view=view_of(_node(1, 600, 900), _node(2, 600, 900), _node(3, 600, 900)))
+    queries: Any = SimpleNamespace(ask_all=ask_all)
+    observer = NodeObserver(store, queries, VirtualClock(NOW.timestamp()))
+    await observer.observe()
+    assert observer.silent_tasks() == {"t": ["h1", "h2"]}
+    reports = {"h1": ProbedPaths()}
+    await observer.observe()
+    assert observer.silent_tasks() == {"t": ["h2"]}, "h2 has not answered"
+    store.view = view_of(node("h2", is_down=True))
+    await observer.observe()
+    assert not observer.silent_tasks()
