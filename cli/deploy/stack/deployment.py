@@ -186,9 +186,9 @@ class StackDeployer:
         raise refusal
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
-        """Raises CliError if an external network, secret or config is missing, or such a network does not have the
-        scope ``swarm``. Predefined networks such as ``host``, and the bridges that a move-in from Docker Compose
-        replaces, are not checked.
+        """Prints a line for each external network, secret or config that is missing, and for each such network
+        without the scope ``swarm``, and then raises ReportedError. Predefined networks such as ``host``, and the
+        bridges that a move-in from Docker Compose replaces, are not checked.
 
         ``files`` are the kinds and names of the external secrets and configs, whose ids it remembers for the
         services' specs.
@@ -196,7 +196,8 @@ class StackDeployer:
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
         replaced = self._move_in.external if self._move_in is not None else frozenset()
-        for name in networks:
+        problems = []
+        for name in dict.fromkeys(networks):
             if name in replaced:
                 continue
             if name in PREDEFINED_NETWORKS:
@@ -204,20 +205,22 @@ class StackDeployer:
                 continue
             network = self._found("networks", name)
             if network is None:
-                raise CliError(
+                problems.append(
                     f'network "{name}" is declared as external, but could not be found. You need to create a '
                     "swarm-scoped network before the stack is deployed"
                 )
-            if network["Scope"] != "swarm":
-                raise CliError(
+            elif network["Scope"] != "swarm":
+                problems.append(
                     f'network "{name}" is declared as external, but it is not in the right scope: '
                     f'"{network["Scope"]}" instead of "swarm"'
                 )
         for kind, name in files:
             found = self._found(f"{kind}s", name)
             if found is None:
-                raise CliError(f"{kind} not found: {name}")
-            self._file_ids[kind, name] = found["ID"]
+                problems.append(f"{kind} not found: {name}")
+            else:
+                self._file_ids[kind, name] = found["ID"]
+        fail_with(problems)
 
     def _missing_files(self, files: list[StackFile]) -> list[StackFile]:
         """Returns those of the secrets and configs that do not exist in the swarm yet, and remembers the swarm's

@@ -310,14 +310,33 @@ def test_prune_removes_what_the_file_does_not_have_any_more(daemon: Daemon) -> N
     assert set(daemon.objects["services"]) == {"app_web", "other_back"}
 
 
+def test_all_missing_external_objects_are_named_at_once(daemon: Daemon) -> None:
+    external = {"external": True}
+    stack = {
+        "services": {"web": {"image": "a", "networks": ["n", "m"], "secrets": ["s", "t"], "configs": ["c"]}},
+        "networks": {"n": external, "m": external},
+        "secrets": {"s": external, "t": external},
+        "configs": {"c": external},
+    }
+    Path("s.yml").write_text(json.dumps(stack))
+    result = run("deploy", "-c", "s.yml", "app")
+    assert result.exit_code == 1
+    lines = result.stderr.splitlines()
+    assert sorted(
+        line.partition(" is declared as external, but could not be found. You need")[0] for line in lines
+    ) == [
+        "config not found: c",
+        'network "m"',
+        'network "n"',
+        "secret not found: s",
+        "secret not found: t",
+    ]
+    assert daemon.changes == []
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (
-            "services: {web: {image: a, networks: [n]}}\nnetworks: {n: {external: true}}\n",
-            'network "n" is declared as external, but could not be found. You need',
-        ),
-        ("services: {web: {image: a, secrets: [s]}}\nsecrets: {s: {external: true}}\n", "secret not found: s"),
         ("services: {web: {image: a}}\nsecrets: {s: {file: none}}\n", "s.yml:2: secrets.s.file: cannot read "),
         (
             "services: {web: {image: a}}\nconfigs:\n  c:\n    file: s.d\n",
@@ -367,7 +386,7 @@ def test_an_external_network_must_belong_to_the_swarm(daemon: Daemon) -> None:
     daemon.add("networks", {"Name": "n"})["Scope"] = "local"
     Path("s.yml").write_text("services: {web: {image: a, networks: [n]}}\nnetworks: {n: {external: true}}\n")
     result = run("deploy", "-c", "s.yml", "app")
-    assert "not in the right scope" in str(result.exception)
+    assert "not in the right scope" in result.stderr
     daemon.objects["networks"]["n"]["Scope"] = "swarm"
     assert done("deploy", "-c", "s.yml", "app") == "Creating service app_web\n"
 
