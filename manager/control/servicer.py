@@ -144,7 +144,7 @@ class ControlServicer:
         registries = RegistryControl(shared)
         locks, check = ProjectLocks(shared), StackCheck(shared, mounted)
         self._stack_check = check
-        project_data = ProjectDataControl(shared, surveys, stores_read)
+        project_data = ProjectDataControl(shared, surveys, stores_read, backup_stores.read_only)
         self.rollbacks = ProjectRollback(
             shared, locks=locks, check=check, copies=image_copies, auditor=self.auditor, data=project_data
         )

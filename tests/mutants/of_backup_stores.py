@@ -201,4 +201,22 @@ MUTANTS: tuple[Mutant, ...] = (
         "pass",
         _DAILY_API,
     ),
+    safeguard(
+        "read-only-store-written",
+        "nothing is written to a read-only store",
+        "S3Store._require_writable",
+        "if self._is_read_only:",
+        "if False:",
+        "component/manager/volume_data/backupstores/test_read_only.py"
+        "::test_the_backups_are_listed_and_nothing_is_written",
+    ),
+    safeguard(
+        "foreign-backups-of-other-stacks",
+        "a limited user sees only the own stacks' backups in a read-only store",
+        "sees",
+        "obj = obj.backup",
+        "pass",
+        "component/manager/volume_data/backups/test_limited_users.py"
+        "::test_the_backups_of_other_stacks_in_a_read_only_store_do_not_exist",
+    ),
 )

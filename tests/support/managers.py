@@ -212,6 +212,8 @@ class TestCluster:
         self.managers: list[TestManager] = []
         self.owner = TaskGroupOwner("test-cluster")
         self.clients: list[ShorthandClient] = []
+        #: By node ID. A test that adds a read-only store runs the leader's loop itself.
+        self.read_only_catalogs: dict[str, ReadOnlyCatalog] = {}
         #: The ids of managers whose connections to the others count as ended.
         self.dead: set[str] = set()
 
@@ -252,6 +254,8 @@ class TestCluster:
             is_reachable=lambda node_id: node_id not in self.dead,
         )
         shared = ControlContext(store, raft, SystemClock(), queries)
+        read_only = ReadOnlyCatalog(store, SystemClock(), Buckets())
+        self.read_only_catalogs[identity.node_id] = read_only
         control = ControlServicer(
             shared,
             identity,
@@ -260,9 +264,7 @@ class TestCluster:
             usage=usage,
             engines=engines,
             status=status,
-            backup_stores=BackupStoreControl(
-                shared, Buckets(), list, ReadOnlyCatalog(store, SystemClock(), Buckets())
-            ),
+            backup_stores=BackupStoreControl(shared, Buckets(), list, read_only),
             stores_read=lambda _lost_id: asyncio.sleep(0, ()),
             surveys=Surveys(JobRunner(store, queries, SystemClock(), identity.node_id), SystemClock()),
             managers=self.group(raft) if self.group is not None else None,

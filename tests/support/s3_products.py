@@ -17,6 +17,8 @@ from support.env import wait_until
 
 #: Garage accepts only keys of this form.
 ACCESS_KEY, SECRET_KEY = "GK" + "1" * 24, "2" * 64
+#: A key for Garage that may only read the bucket.
+READER_ACCESS_KEY, READER_SECRET_KEY = "GK" + "3" * 24, "4" * 64
 BUCKET, REGION = "backups", "test-north-1"
 
 
@@ -78,6 +80,8 @@ def garage(directory: Path, host: str = "127.0.0.1") -> Iterator[str]:
         run("key", "import", "--yes", ACCESS_KEY, SECRET_KEY)
         run("bucket", "create", BUCKET)
         run("bucket", "allow", "--read", "--write", BUCKET, "--key", ACCESS_KEY)
+        run("key", "import", "--yes", READER_ACCESS_KEY, READER_SECRET_KEY)
+        run("bucket", "allow", "--read", BUCKET, "--key", READER_ACCESS_KEY)
         yield endpoint
 
 

@@ -53,20 +53,23 @@ def backup(client: Client, store: str, max_pause: float) -> None:
 
 @command("restore", "pyswarm compose restore\npyswarm compose -p shop restore --at 2026-05-01T12:00")
 @click.option("--at", type=MOMENT, help="Take the last backups before a time, or before so long ago (3h)")
+@click.option("--from", "store", metavar="STORE", default="", help="Take the backups in this read-only store")
 @click.option("--replaced", metavar="NAME", default="", help="Bring back the data that a restore has replaced")
 @click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 @pass_client
-def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
+def restore(client: Client, at: str | None, store: str, replaced: str, force: bool) -> None:
     """Put the newest backups of all volumes and paths of the project in place of its data.
 
     They are restored beside the data while the project runs. It is stopped for the swap, and the replaced data is
     kept.
+
+    The first restore of a new deployment takes the backups of another swarm, if a read-only store has any.
     """
-    if at and replaced:
-        raise UsageError("--at and --replaced are incompatible")
+    if replaced and (at or store):
+        raise UsageError(f"{'--at' if at else '--from'} and --replaced are incompatible")
     project = project_name()
     click.get_current_context().with_resource(project_lock(client, project, f"{typed_group()} restore"))
-    plan = plan_restore(client, project, at=at or "", replaced=replaced)
+    plan = plan_restore(client, project, at=at or "", replaced=replaced, store=store)
     show(plan)
     for line in plan.mismatch_lines:
         emit(line)

@@ -39,6 +39,8 @@ class RestorePlan(NamedTuple):
     store_warnings: Sequence[str] = ()
     #: The lines about changed secrets. ``show`` leaves them out, as a rollback puts most secrets back.
     mismatch_lines: Sequence[str] = ()
+    #: The read-only store that has the backups, if they are another swarm's.
+    store: str = ""
 
     @property
     def backup_ids(self) -> list[str]:
@@ -47,18 +49,29 @@ class RestorePlan(NamedTuple):
 
 
 def plan_restore(
-    client: Client, project: str, *, backup_ids: Sequence[str] = (), at: str = "", replaced: str = ""
+    client: Client,
+    project: str,
+    *,
+    backup_ids: Sequence[str] = (),
+    at: str = "",
+    replaced: str = "",
+    store: str = "",
 ) -> RestorePlan:
     """Asks the managers what a restore of the project would do, and returns their plan without carrying it out.
 
     The restore takes the backups ``backup_ids``. With ``replaced``, the time stamp of an earlier restore, it
     brings back the data which that restore has replaced. Otherwise it takes the newest backups, up to the time
-    ``at`` (in seconds since 1970) if that is given. Raises CliError if there is nothing to restore.
+    ``at`` (in seconds since 1970) if that is given, and from the read-only ``store`` if that is. Raises CliError
+    if there is nothing to restore.
     """
     body = {"Backups": list(backup_ids), "Replaced": replaced} | ({"At": _rfc3339(at)} if at else {})
+    body |= {"Store": store} if store else {}
     answer = ask(client, project, "restore", body, plan="1")
     parts, left_out, running = (answer.get(key, []) for key in ("Parts", "LeftOut", "Operations"))
     store_warnings = unread_store_warnings(answer)
+    if store and parts and answer.get("Store") != store:
+        # The previous release ignores the store.
+        raise CliError("--from needs an upgrade of the managers: run 'pyswarm swarm upgrade'")
     if not parts and not running:
         warn(None, store_warnings)
         reasons = [f"{part['Volume']}: {_why_left_out(part)}" for part in left_out]
@@ -74,6 +87,7 @@ def plan_restore(
         answer.get("MountPoints", []),
         store_warnings,
         mismatch_lines(answer),
+        answer.get("Store", ""),
     )
 
 
@@ -99,6 +113,8 @@ def show(plan: RestorePlan) -> None:
         for part in plan.parts:
             rows.append([escaped(part["Volume"]), truncated_id(part["BackupID"]), ago(part["At"], now)])
         emit(table(rows))
+        if plan.store:
+            emit(f"These are the backups of another swarm, from the read-only store {plan.store}.")
     for part in plan.parts:
         if part.get("NewHost"):
             emit(escaped(f"{part['Volume']} is restored on {part['NewHost']}, as its host is gone."))
@@ -106,7 +122,7 @@ def show(plan: RestorePlan) -> None:
             emit(escaped(f"{part['Volume']}: {part['Note']}."))
     warn(None, [escaped(f"{part['Volume']} stays as it is: {_why_left_out(part)}") for part in plan.left_out])
     warn(None, list(plan.store_warnings))
-    if not plan.replaced:
+    if not (plan.replaced or plan.store):
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
         emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
     show_stop(plan.project, plan.mount_points)
@@ -144,6 +160,7 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
     operation_id = plan.running_id
     if not operation_id:
         body = {"Backups": plan.backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
+        body |= {"Store": plan.store} if plan.store else {}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
     follow_restore(client, plan, operation_id)
 

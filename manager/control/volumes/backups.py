@@ -56,7 +56,7 @@ from pyswarm.manager.resources.volume_records.removed import removed_with
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
-from pyswarm.manager.volume_data.backups.foreign import foreign_backups
+from pyswarm.manager.volume_data.backups.foreign import foreign_backups, with_own_service
 from pyswarm.manager.volume_data.backups.keeping.last_copy import last_copy_warning
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import read, replacement, restore
@@ -303,7 +303,7 @@ def _with_secret_warnings(
 def _find_backup(view: View, ref: str) -> Backup:
     """Returns the backup that ``ref`` names among those that the caller sees, also in read-only stores."""
     visible = callers_view(view)
-    return records.find_backup(visible, ref, foreign_backups(visible))
+    return with_own_service(visible, records.find_backup(visible, ref, foreign_backups(visible)))
 
 
 def _readable_backup(view: View, ref: str) -> Backup:

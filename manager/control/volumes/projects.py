@@ -1,20 +1,21 @@
 """Backs up and restores all data of a project."""
 
 from collections.abc import Callable
+from datetime import datetime
 
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import User, Volume
+from pyswarm.common.types import User, Volume, timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData, ProjectRestoreRequest
 from pyswarm.common.volumes.settings import MAX_PAUSE_S
 from pyswarm.manager.access.users import callers_view, require_caller, sees
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_writable
-from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.access.users.visibility import stacks_in_words, view_for
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -23,12 +24,15 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.unread_stores import unread_for_caller
 from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore
+from pyswarm.manager.volume_data.backups.foreign import foreign_backups
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
+from pyswarm.manager.volume_data.backups.keeping.read_only import ReadOnlyCatalog
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import require_store
 from pyswarm.manager.volume_data.changed_secrets import secret_warnings, time_of_data
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
+from pyswarm.manager.volume_data.projects.foreign_backups import ForeignBackups
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -38,8 +42,11 @@ class ProjectDataControl(ControlHandlers):
     leader only.
     """
 
-    def __init__(self, shared: ControlContext, surveys: Surveys, stores_read: StoresRead) -> None:
+    def __init__(
+        self, shared: ControlContext, surveys: Surveys, stores_read: StoresRead, read_only: ReadOnlyCatalog
+    ) -> None:
         super().__init__(shared)
+        self._read_only = read_only
         self._stores_read = stores_read
         self._surveys = surveys
 
@@ -90,7 +97,7 @@ class ProjectDataControl(ControlHandlers):
         caller = _caller(view, request.name)
         if (running := restore.running_for(view, request.name)) is not None:
             return object_reply(ProjectData(operations=(running.id,)))
-        chosen = _choose(view, caller, request.name, wanted)
+        chosen = _choose(view, caller, request.name, wanted, timestamp(self._clock.now()))
         plans = choice.plan_replacements(view, chosen.sources, reports)
         parts, mount_points = [], []
         for part, planned in zip(chosen.plan.parts, plans, strict=True):
@@ -110,7 +117,9 @@ class ProjectDataControl(ControlHandlers):
         caller = _caller(self._store.view, project)
         if wanted.backups or wanted.replaced or not data.volumes_of(self._store.view, project):
             return ()
-        return unread_for_caller(caller, await self._stores_read(""))
+        unread = await self._stores_read("")
+        # The other swarm may have made a backup a moment ago, for this very restore.
+        return unread_for_caller(caller, (*unread, *await self._read_only.refresh()))
 
     async def _ask_about_paths(self, project: str) -> PathReports:
         view = self._store.view
@@ -133,7 +142,7 @@ class ProjectDataControl(ControlHandlers):
         reports = await self._ask_about_paths(project)
 
         def build(tx: Transaction) -> ProjectData:
-            chosen = _choose(tx.view, _caller(tx.view, project), project, wanted)
+            chosen = _choose(tx.view, _caller(tx.view, project), project, wanted, tx.now)
             if chosen.plan.waits_for:
                 return chosen.plan
             if not chosen.sources:
@@ -145,14 +154,17 @@ class ProjectDataControl(ControlHandlers):
         return build
 
 
-def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest) -> choice.RestoreChoice:
+def _choose(
+    view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest, now: datetime
+) -> choice.RestoreChoice:
     """Returns which of the project's volumes a restore puts back, each with the source of its data.
 
     Raises PermissionDenied if the caller may not write to one of them, or may not reserve the disk space. Checking
     that here refuses a mere plan like the restore itself, and before a rollback has changed anything.
     """
     withheld = {volume.id for volume in shared_with_others(view, caller, project)}
-    chosen = choice.choose(view, project, wanted, withheld)
+    foreign = ForeignBackups(foreign_backups(view_for(caller, view)), now)
+    chosen = choice.choose(view, project, wanted, foreign, withheld)
     size_bytes = 0
     for volume, source in chosen.sources:
         require_writable(caller, volume)

@@ -4,7 +4,10 @@ in a restore. Pure.
 
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
+from datetime import UTC, datetime
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import excerpt
@@ -21,8 +24,10 @@ from pyswarm.manager.volume_data.backups.restoring import replacement
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import ReplacementPlan, plan_replacement
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_inner_paths_cannot_stay
 from pyswarm.manager.volume_data.operations.targets import candidate_nodes
-from pyswarm.manager.volume_data.projects import data, predecessor_backups
+from pyswarm.manager.volume_data.projects import data, foreign_backups, predecessor_backups
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
+
+_END_OF_TIME = datetime.max.replace(tzinfo=UTC)
 
 
 class RestoreChoice(NamedTuple):
@@ -35,12 +40,17 @@ class RestoreChoice(NamedTuple):
 
 
 def choose(
-    view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()
+    view: View,
+    project: str,
+    request: ProjectRestoreRequest,
+    foreign: foreign_backups.ForeignBackups,
+    withheld_ids: Container[str] = (),
 ) -> RestoreChoice:
     """Chooses what each volume of a project gets in a restore: a backup or, with ``request.replaced``, the data
     that an earlier restore has set aside. The plan lists the volumes that are left out, such as those without a
     backup, and those whose data the caller may not touch (``withheld_ids``). If a running backup has to end first,
-    nothing is chosen, and the plan's ``waits_for`` names it.
+    nothing is chosen, and the plan's ``waits_for`` names it. The backups are this swarm's own, or else all from
+    ``foreign``.
 
     Raises NotFound if a backup that was asked for is unknown, damaged or out of reach, as the other volumes' data
     would not fit together without it. Raises FailedPrecondition if no volume is there to get such a backup.
@@ -49,11 +59,18 @@ def choose(
     if running := data.running_backup(view, volumes):
         return RestoreChoice(ProjectData(waits_for=running), [])
     backups = _readable_backups(view)
-    _require_backups(view, request.backups, (backup for own in backups.values() for backup in own))
+    has_own = any(_own_copies(volume, backups, request) for volume in volumes)
+    match = foreign_backups.choose_store(view, project, request, foreign, has_own=has_own)
+    store, usable = "", backups
+    if match is not None:
+        store, usable, backups = match.store, match.backups, {}
+    _require_backups(view, request.backups, (backup for own in usable.values() for backup in own))
 
     def copies(volume: Volume) -> list[RecoveryCopy]:
-        candidates = [*backups.get(volume.uid, ()), *predecessor_backups.inherited(volume, backups, request)]
-        return sorted(_copies(volume, candidates, request), key=lambda copy: copy.at)[::-1]
+        if match is None:
+            return _own_copies(volume, backups, request)
+        # With a time, a backup also counts if it is older than the volume's last restore.
+        return _copies(volume, match.backups.get(volume.id, ()), replace(request, at=request.at or _END_OF_TIME))
 
     wanted = [backup for own in backups.values() for backup in own if backup.original_id in request.backups]
     used = [copy.backup for volume in volumes for copy in copies(volume)] if wanted else []
@@ -73,7 +90,7 @@ def choose(
         if volume.id in withheld_ids:
             left_out.append(Part(volume=name, reason=why_withheld(view, volume, project)))
         elif source is None:
-            left_out.append(Part(volume=name, reason="; ".join(filter(None, (_why_none(request), note)))))
+            left_out.append(Part(volume=name, reason="; ".join(filter(None, (_why_none(request, store), note)))))
         elif refusal := why_inner_paths_cannot_stay(view, volume, node):
             left_out.append(Part(volume=name, reason=str(refusal.error())))
         elif data.is_shared(view, volume, project):
@@ -85,7 +102,16 @@ def choose(
                 parts.append(Part(volume=name, backup_id=source.original_id, at=copy.at, note=note))
             else:
                 parts.append(Part(volume=name))
-    return RestoreChoice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
+    if match is not None:
+        left_out += foreign_backups.left_out(view, project, match)
+    return RestoreChoice(ProjectData(parts=tuple(parts), left_out=tuple(left_out), store=store), sources)
+
+
+def _own_copies(
+    volume: Volume, backups: predecessor_backups.BackupsByUid, request: ProjectRestoreRequest
+) -> list[RecoveryCopy]:
+    candidates = [*backups.get(volume.uid, ()), *predecessor_backups.inherited(volume, backups, request)]
+    return _copies(volume, candidates, request)
 
 
 def why_withheld(view: View, volume: Volume, project: str) -> str:
@@ -102,8 +128,7 @@ def latest_backups(view: View, volumes: Iterable[Volume]) -> dict[str, Backup]:
     backups = _readable_backups(view)
 
     def copies(volume: Volume) -> list[RecoveryCopy]:
-        own = _copies(volume, backups.get(volume.uid, ()), ProjectRestoreRequest())
-        return sorted(own, key=lambda copy: copy.at)[::-1]
+        return _copies(volume, backups.get(volume.uid, ()), ProjectRestoreRequest())
 
     chooser, chosen = CopyChooser(view, copies, is_consistent=True), {}
     for volume in volumes:
@@ -166,8 +191,8 @@ def _on_one_node(
 
 
 def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[RecoveryCopy]:
-    """Returns the volume's backups from which the requested restore of its project may choose. Backups of data
-    that was replaced since count only if the request names them, or names a time.
+    """Returns the volume's backups from which the requested restore of its project may choose, newest first.
+    Backups of data that was replaced since count only if the request names them, or names a time.
     """
     if request.backups:
         backups = (backup for backup in backups if backup.original_id in request.backups)
@@ -175,7 +200,8 @@ def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRe
         backups = (backup for backup in backups if backup.is_good and backup.made_at <= request.at)
     else:
         backups = (b for b in backups if b.is_good and not volume.is_superseded(b.fresh_at, b.original_id))
-    return [RecoveryCopy(min(b.fresh_at, request.at or b.fresh_at), b.repository.node_id, b) for b in backups]
+    copies = (RecoveryCopy(min(b.fresh_at, request.at or b.fresh_at), b.repository.node_id, b) for b in backups)
+    return sorted(copies, key=lambda copy: copy.at)[::-1]
 
 
 def _require_backups(view: View, ids: Iterable[str], usable: Iterable[Backup]) -> None:
@@ -194,7 +220,9 @@ def _require_backups(view: View, ids: Iterable[str], usable: Iterable[Backup]) -
     raise NotFound(f"backup {excerpt(missing)} cannot be used, as {why}: 'restore --at' takes others")
 
 
-def _why_none(request: ProjectRestoreRequest) -> str:
+def _why_none(request: ProjectRestoreRequest, store: str) -> str:
     if request.replaced:
         return "it has no replaced data of that time"
+    if store:
+        return f"the store {store} has no backup for it"
     return "it has no backup from then" if request.backups or request.at is not None else "it has no backup"

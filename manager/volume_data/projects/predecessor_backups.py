@@ -114,7 +114,9 @@ def require_volumes(view: View, project: str, unused: Iterable[Backup], volumes:
     present_uids = {volume.uid for volume in view.volumes.values()}
     for backup in unused:
         holders = (d for d in history_of(view, project) if backup.original_id in d.backups)
-        users = {spec.name for deployment in holders for spec in deployment.spec.services if _mounts(spec, backup)}
+        users = {
+            spec.name for deployment in holders for spec in deployment.spec.services if is_mounted_by(spec, backup)
+        }
         if not users or backup.repository.volume_id in present_uids:
             continue
         name, mount = backup.spec.name, backup.spec.image_mount
@@ -133,7 +135,7 @@ def require_volumes(view: View, project: str, unused: Iterable[Backup], volumes:
         )
 
 
-def _mounts(spec: ServiceSpec, backup: Backup) -> bool:
+def is_mounted_by(spec: ServiceSpec, backup: Backup) -> bool:
     """Returns whether a replica of the service mounts the named volume from which the backup was made."""
     if backup.spec.image_mount is not None:
         return backup.spec.image_mount.service_name == spec.name

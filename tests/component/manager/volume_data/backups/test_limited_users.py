@@ -4,10 +4,11 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from support.stack_world import MINE, StackWorld, labels, stack_world
 
-from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
-from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.backup import Backup, BackupSpec, ForeignBackup, Snapshot
+from pyswarm.common.types.backup_store import BackupStore, Repository
 from pyswarm.manager.consensus.state import Transaction
 
 OWN, FOREIGN, MISSING = "a" * 25, "b" * 25, "c" * 25
@@ -45,3 +46,18 @@ async def test_the_backups_of_other_stacks_do_not_exist(world: StackWorld) -> No
     assert (await world.operator("POST", f"/pyswarm/volumes/blog_copy/restore?backup={OWN}", {})).status == 403
     assert (await world.operator("DELETE", f"/pyswarm/backups/{OWN}")).status == 204
     assert [backup["ID"] for backup in (await world.admin("GET", "/pyswarm/backups")).json] == [FOREIGN]
+
+
+async def test_the_backups_of_other_stacks_in_a_read_only_store_do_not_exist(world: StackWorld) -> None:
+    def move_to_other_swarm(tx: Transaction) -> None:
+        assert tx.view.cluster is not None
+        stores = replace(tx.view.cluster.backup_stores, read_only=(BackupStore("offsite", recovery_key="key"),))
+        tx.update(replace(tx.view.cluster, backup_stores=stores))
+        for backup in list(tx.view.backups.values()):
+            tx.delete(backup)
+            tx.create(ForeignBackup(id=f"offsite/{backup.id}", backup=replace(backup, is_foreign=True)))
+
+    await world.store.update(move_to_other_swarm)
+    assert [backup["ID"] for backup in (await world.operator("GET", "/pyswarm/backups")).json] == [OWN]
+    assert (await world.operator("POST", f"/pyswarm/backups/{FOREIGN}/download")).status == 404
+    assert "ID" in (await world.operator("POST", f"/pyswarm/backups/{OWN}/download")).json
