@@ -46,6 +46,9 @@ log = get_logger("dns")
 UNCONFIRMED_S = 10.0
 #: How long to wait for the engine's resolver. It is longer than the engine waits for a name server.
 _ENGINE_TIMEOUT_S = 5.0
+#: How many sockets of one container may wait for the thread that creates them. So the containers take turns, and a
+#: query does not wait behind another container's whole burst.
+_MAX_QUEUED_SOCKETS = 16
 
 
 class _Container(msgspec.Struct):
@@ -81,6 +84,7 @@ class _Listener(msgspec.Struct):
     expires_s: float
     handler: QueryHandler | None = None
     engine_done_s: float = math.inf
+    turns: asyncio.Semaphore = msgspec.field(default_factory=lambda: asyncio.Semaphore(_MAX_QUEUED_SOCKETS))
 
 
 class ContainerListeners:
@@ -251,7 +255,7 @@ class ContainerListeners:
             if listener.handler is not None:
                 listener.handler.client_id = listener.client_id
             elif listener.client_id:
-                engine = self._engine_of(listener.redirect)
+                engine = self._engine_of(listener)
                 handler = QueryHandler(
                     self._resolver, self._metrics, self._open_queries, listener.client_id, engine
                 )
@@ -263,9 +267,10 @@ class ContainerListeners:
                     await self._close([inode])
                     raise
 
-    def _engine_of(self, redirect: DnsRedirect) -> Upstream:
+    def _engine_of(self, listener: _Listener) -> Upstream:
         async def new_socket(_family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
-            return await self._query_thread.run(partial(redirect.socket_to_engine, kind))
+            async with listener.turns:
+                return await self._query_thread.run(partial(listener.redirect.socket_to_engine, kind))
 
         return Upstream(lambda: [ENGINE_RESOLVER], timeout_s=_ENGINE_TIMEOUT_S, new_socket=new_socket)
 
@@ -273,12 +278,13 @@ class ContainerListeners:
         """Returns what creates sockets in a container's network namespace, or None if the resolver does not listen
         there. A container that has restarted may still have a listener in its earlier namespace.
         """
-        redirects = [found.redirect for found in list(self._listeners.values()) if found.client_id == client_id]
+        own = [found for found in list(self._listeners.values()) if found.client_id == client_id]
 
         async def new_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
-            return await self._query_thread.run(partial(redirects[-1].socket_to_network, family, kind))
+            async with own[-1].turns:
+                return await self._query_thread.run(partial(own[-1].redirect.socket_to_network, family, kind))
 
-        return new_socket if redirects else None
+        return new_socket if own else None
 
     async def _close(self, inodes: Iterable[int]) -> None:
         for inode in inodes:
