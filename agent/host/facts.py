@@ -11,11 +11,12 @@ import msgspec
 
 from pyswarm.agent.engine.support import cpuset_cpus
 from pyswarm.agent.host.kernel import needs_reboot
-from pyswarm.agent.host.listening import ListeningPorts
+from pyswarm.agent.host.listening import ListeningPorts, OwnPorts
 from pyswarm.common.drbd.kernel_module import find_drbd
 from pyswarm.common.drbd.support import DrbdSupport, with_drbd_support
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.network.host_addresses import public_candidates
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.nodes.engine_support import with_cpuset
 from pyswarm.common.nodes.reboots import with_reboot_required
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
@@ -106,7 +107,7 @@ class HostFacts:
     addresses, CPUs, network file systems, support for DRBD, and whether a reboot is needed.
 
     ``mtu`` is an upper bound for the MTU, unless it is 0. ``public_addrs``, if given, replace the detected
-    addresses. ``host_ports`` returns the ports, as (protocol, number), that this node's tasks publish in mode
+    addresses. ``host_ports`` returns the ports that this node's tasks publish in mode
     ``host``, which do not count as the host's own. ``on_change`` is called when a fact has changed.
     """
 
@@ -114,7 +115,7 @@ class HostFacts:
         self,
         clock: Clock,
         underlay_addr: str,
-        host_ports: Callable[[], Iterable[tuple[str, int]]],
+        host_ports: Callable[[], Iterable[HostPort]],
         on_change: Callable[[], None],
         mtu: int = 0,
         public_addrs: tuple[str, ...] = (),
@@ -122,9 +123,7 @@ class HostFacts:
         self._configured_addrs = public_addrs
         self._underlay_addr = underlay_addr
         ports = ListeningPorts(clock, host_ports)
-        self._ports = WatchedFact[tuple[str, ...]](
-            clock, "on which ports this host listens", ports.now, (), on_change
-        )
+        self._ports = WatchedFact(clock, "on which ports this host listens", ports.now, OwnPorts(), on_change)
         self._routes = WatchedFact[tuple[HostRoute, ...]](
             clock, "where this host's routes lead", routes_now, (), on_change
         )
@@ -204,7 +203,8 @@ class HostFacts:
         description = with_cpuset(with_drbd_support(description, self._drbd.seen), self._cpus.seen)
         return msgspec.structs.replace(
             with_reboot_required(description, self._reboot.seen),
-            listening=self._ports.seen,
+            listening=self._ports.seen.names,
+            listening_addrs=self._ports.seen.addrs,
             routes=self._routes.seen,
             mtu=self._mtu.seen,
             shares=self._shares.seen,

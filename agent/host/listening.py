@@ -20,9 +20,10 @@ from pyswarm.agent.engine import Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.drbd.replication_network import REPLICATION_SUBNET
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.domain_status import ListeningPort
-from pyswarm.common.types.node import MAX_LISTENING
+from pyswarm.common.types.node import MAX_LISTENING, MAX_LISTENING_ADDRS
 from pyswarm.overlay.api import PROXY_UID, RELAY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
 from pyswarm.proto import queries
 
@@ -33,8 +34,6 @@ _LISTEN, _UNCONNECTED = "0A", "07"
 _OUR_UIDS = (PROXY_UID, RELAY_UID)
 _PROC = Path("/proc/net")
 _PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
-#: The resolver's address as the kernel prints it: in groups of four bytes, each in reverse order.
-_RESOLVER = "".join(f"{int(part):02X}" for part in reversed(RESOLVER_ADDR.split(".")))
 #: 127.0.0.0/8, also mapped into IPv6, and ::1.
 _LOOPBACK = re.compile(r"(0{16}FFFF0000)?.{6}7F|0{24}01000000")
 #: Captures a socket's local address and port, state, user ID and inode in a line of a table in ``/proc/net``.
@@ -52,6 +51,7 @@ class BoundSocket(msgspec.Struct, frozen=True):
     protocol: str
     port: int
     inode: str
+    addr: str = "::"
 
 
 def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
@@ -59,13 +59,18 @@ def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
     pyswarm's DNS resolver, its HTTPS proxy, its relays that serve published ports over IPv6, and DRBD. Pure.
     """
     for addr, port, uid, inode in _rows(protocol, lines):
-        # The resolver and DRBD listen on addresses of the host that no published port uses.
-        if addr != _RESOLVER and uid not in _OUR_UIDS and not _is_for_replication(addr):
-            yield BoundSocket(protocol, port, inode)
+        yield from _unless_ours(protocol, _ip_address(addr), port, uid, inode)
 
 
-def _is_for_replication(addr: str) -> bool:
-    return len(addr) == len(_RESOLVER) and _ip_address(addr) in REPLICATION_SUBNET
+def _unless_ours(
+    protocol: str, addr: IPv4Address | IPv6Address, port: int, uid: int, inode: str
+) -> Iterator[BoundSocket]:
+    """Yields the socket, unless it is one of pyswarm's or DRBD's."""
+    if isinstance(addr, IPv6Address):
+        addr = addr.ipv4_mapped or addr
+    # The resolver and DRBD listen on addresses of the host that no published port uses.
+    if str(addr) != RESOLVER_ADDR and uid not in _OUR_UIDS and addr not in REPLICATION_SUBNET:
+        yield BoundSocket(protocol, port, inode, str(addr))
 
 
 def _ip_address(addr: str) -> IPv4Address | IPv6Address:
@@ -113,13 +118,37 @@ class SocketAges:
         self._since_s = seen
 
 
-def format_ports(sockets: Iterable[BoundSocket], ours: Iterable[tuple[str, int]]) -> tuple[str, ...]:
-    """Returns the sockets' ports as the node reports them to the leader, such as ``tcp/22``: in numerical order,
-    at most ``MAX_LISTENING``, and without the (protocol, number) pairs in ``ours``, which this node's tasks
-    publish in mode ``host``. Pure.
+class OwnPorts(msgspec.Struct, frozen=True):
+    """The ports of a host's own programs, as the fields ``listening`` and ``listening_addrs`` of a node's
+    description have them.
     """
-    ports = {(found.port, found.protocol) for found in sockets} - {(port, protocol) for protocol, port in ours}
-    return tuple(f"{protocol}/{port}" for port, protocol in sorted(ports)[:MAX_LISTENING] if port)
+
+    names: tuple[str, ...] = ()
+    addrs: dict[str, tuple[str, ...]] = {}
+
+
+def format_ports(sockets: Iterable[BoundSocket], ours: Iterable[HostPort]) -> OwnPorts:
+    """Returns the sockets' ports as the node reports them to the leader: in numerical order, at most
+    ``MAX_LISTENING``, and without the ports in ``ours``, which this node's tasks publish in mode ``host``. Pure.
+    """
+    published = {_any_wildcard(port) for port in ours}
+    ports: dict[HostPort, set[str]] = {}
+    for found in sorted(sockets, key=lambda found: (found.port, found.protocol)):
+        if found.port and _any_wildcard(HostPort(found.protocol, found.port, found.addr)) not in published:
+            ports.setdefault(HostPort(found.protocol, found.port), set()).add(found.addr)
+    reported = list(ports)[:MAX_LISTENING]
+    addrs, room = {}, MAX_LISTENING_ADDRS
+    for port in reported:
+        # A socket on all IPv6 addresses usually takes the IPv4 addresses too.
+        if "::" not in ports[port] and len(ports[port]) <= room:
+            addrs[port.name] = tuple(sorted(ports[port]))
+            room -= len(ports[port])
+    return OwnPorts(tuple(port.name for port in reported), addrs)
+
+
+def _any_wildcard(port: HostPort) -> HostPort:
+    """Returns the port with one spelling for all wildcard addresses, which the engine does not report apart."""
+    return port._replace(addr="") if port.is_wildcard else port
 
 
 def read_sockets() -> tuple[list[BoundSocket], range]:
@@ -134,9 +163,8 @@ def read_sockets() -> tuple[list[BoundSocket], range]:
             found += _read_list("tcp", name)
             continue
         for listener in listeners:
-            is_of_drbd = family == socket.AF_INET and IPv4Address(listener.addr) in REPLICATION_SUBNET
-            if listener.addr != RESOLVER_ADDR and listener.uid not in _OUR_UIDS and not is_of_drbd:
-                found.append(BoundSocket("tcp", listener.port, str(listener.inode)))
+            addr = ip_address(listener.addr)
+            found += _unless_ours("tcp", addr, listener.port, listener.uid, str(listener.inode))
     low, high = _PORT_RANGE.read_text().split()
     return found, range(int(low), int(high) + 1)
 
@@ -188,14 +216,14 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 class ListeningPorts:
-    """Finds the ports on which the host's own programs listen. ``ours`` returns the ports, as (protocol, number),
+    """Finds the ports on which the host's own programs listen. ``ours`` returns the ports
     that this node's tasks publish in mode ``host``, which are left out.
     """
 
     def __init__(
         self,
         clock: Clock,
-        ours: Callable[[], Iterable[tuple[str, int]]],
+        ours: Callable[[], Iterable[HostPort]],
         read: Callable[[], tuple[list[BoundSocket], range]] = read_sockets,
     ) -> None:
         self._clock = clock
@@ -203,7 +231,7 @@ class ListeningPorts:
         self._ours = ours
         self._lasting = SocketAges()
 
-    async def now(self) -> tuple[str, ...]:
+    async def now(self) -> OwnPorts:
         """Returns at most ``MAX_LISTENING`` of the ports on which the host's own programs listen now, such as
         ``tcp/22``. A UDP socket on an ephemeral port counts only once it has been seen for ``LASTING_S``. Raises
         OSError or ValueError when the ports cannot be read.

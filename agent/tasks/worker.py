@@ -42,6 +42,7 @@ from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.errors import InvalidArgument, PyswarmError
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, MAX_ERROR_CHARS, Containment
@@ -173,15 +174,15 @@ class Worker:
                 containers.append(SampledContainer(container.id, container.pid, manager.task.service_id))
         return containers
 
-    def host_ports(self) -> set[tuple[str, int]]:
-        """Returns the ports, as (protocol, number), that this node's tasks have in mode ``host``, according to the
-        tasks or their statuses. Tasks that have not started yet or have ended count too.
+    def host_ports(self) -> set[HostPort]:
+        """Returns the ports that this node's tasks have in mode ``host``, according to the tasks or their
+        statuses. Tasks that have not started yet or have ended count too.
         """
         ports = set()
         for manager in self._managers.values():
             for port in (*manager.task.ports, *manager.record.status.port_status):
                 if port.publish_mode == "host":
-                    ports.add((port.protocol, port.published_port))
+                    ports.add(HostPort.of(port))
         return ports
 
     # --- from the database ---

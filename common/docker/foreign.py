@@ -86,7 +86,7 @@ class ForeignHost(msgspec.Struct, frozen=True, rename="pascal"):
     error: str = ""
     containers: tuple[ForeignContainer, ...] = ()
     networks: tuple[ForeignNetwork, ...] = ()
-    #: The ports of the host's own programs, such as ``tcp/80``.
+    #: The ports of the host's own programs that the routing mesh would take, such as ``tcp/80``.
     listening: tuple[str, ...] = ()
 
 

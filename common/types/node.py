@@ -4,11 +4,12 @@ from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv4Network
+from typing import Annotated
 
 import msgspec
 
 from pyswarm.common.causes import Caused, NodeCause, caused
-from pyswarm.common.types.base import EPOCH, Object, Version
+from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.failures import Failure
 from pyswarm.common.types.network import network_of
 
@@ -149,6 +150,8 @@ def overlapping_route(subnet: IPv4Network, routes: Iterable[HostRoute]) -> HostR
 #: its widest routes.
 MAX_LISTENING = 4096
 MAX_ROUTES = 128
+#: The most addresses of listening ports that a node reports. Further ports count as being on all addresses.
+MAX_LISTENING_ADDRS = 256
 MAX_REPORTED_VOLUMES = 256
 
 
@@ -229,6 +232,8 @@ class NodeDescription(Object, frozen=True):
     engine_cause: NodeCause | None = msgspec.field(default=None, name="NotedEngineCause")
     #: The WireGuard key that ``wireguard_error`` calls a copy of another node's key, if it does.
     refused_key: str = msgspec.field(default="", name="NotedRefusedKey")
+    #: The addresses of the ports in ``listening``, by port. A port that is missing here is on all addresses.
+    listening_addrs: Annotated[dict[str, tuple[str, ...]], Since(11)] = {}
 
 
 class NodeStatus(Object, frozen=True):

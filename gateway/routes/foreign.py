@@ -20,6 +20,7 @@ from pyswarm.common.docker.foreign import (
 )
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import Leaderless, OutcomeUnknown, PyswarmError
+from pyswarm.common.network.host_ports import listening_against_mesh
 from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import Node, User
 from pyswarm.gateway.auth.rights import USER, RoleRefused, may_use_engine
@@ -52,9 +53,8 @@ async def listing(request: web.Request) -> web.Response:
             host = await _contents(backend, info, node)
         containers = tuple(filter(query.selects, host.containers))
         if is_admin:
-            return replace(
-                host, containers=containers, listening=node.description.listening if not host.error else ()
-            )
+            listening = () if host.error else listening_against_mesh(node.description)
+            return replace(host, containers=containers, listening=listening)
         return replace(
             host, containers=tuple(_redacted(container, query) for container in containers), networks=()
         )

@@ -23,12 +23,14 @@ _ANSWER = struct.Struct("=4x48s4xI4xII")
 #: The ID of an IPv4 socket has the local and the peer's port, the local and the peer's address, and the cookie: a
 #: number that the kernel gives to no other socket.
 _SOCKET_ID = struct.Struct("!HH4s12x4s12x4x8s")
+#: In the ID of an IPv6 socket, the local address also fills the padding behind the IPv4 address.
+_LOCAL_IPV6_ADDR = slice(4, 20)
 #: The cookie in a socket's ID is two words, with the lower half first.
 _COOKIE = struct.Struct("=II")
 
 
 class TcpListener(NamedTuple):
-    """A listening TCP socket of this host, with its owner and inode. ``addr`` is empty for IPv6."""
+    """A listening TCP socket of this host, with its owner and inode."""
 
     addr: str
     port: int
@@ -56,7 +58,7 @@ def tcp_listeners(family: int) -> list[TcpListener]:
     listeners = []
     for socket_id, waiting, uid, inode in _dump(family, _LISTEN):
         port, _, addr, _, _ = _SOCKET_ID.unpack(socket_id)
-        addr_text = rtnetlink.addr_text(addr) if family == socket.AF_INET else ""
+        addr_text = rtnetlink.addr_text(addr if family == socket.AF_INET else socket_id[_LOCAL_IPV6_ADDR])
         listeners.append(TcpListener(addr_text, port, uid, inode, waiting))
     return listeners
 

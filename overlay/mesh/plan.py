@@ -14,6 +14,7 @@ The rules:
   address at which it was asked.
 - From other hosts, a task on an encrypted network, and any task of an encrypted swarm, is reached only through a
   second VXLAN device, whose packets WireGuard encrypts.
+- Port 53 is left to the host's own name server on a loopback address.
 - During an update, a task keeps the target ports that it was created with.
 - If two hosts have the same number in the mesh, two tasks one address, or two services one port, a fixed order
   decides between them, so that the hosts agree.
@@ -75,6 +76,7 @@ class MeshHost(msgspec.Struct, frozen=True):
       the subnets of such bridges.
     - ``attached`` has the VNIs of the networks that have a VXLAN device here, or are about to get one.
     - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
+    - ``stub_resolvers`` are the loopback addresses with a name server, if a service publishes port 53.
     """
 
     node_id: str
@@ -85,6 +87,7 @@ class MeshHost(msgspec.Struct, frozen=True):
     attached: frozenset[int] = frozenset()
     encrypted: Transport | None = None
     has_timeouts: bool = False
+    stub_resolvers: frozenset[str] = frozenset()
 
 
 class _Holder(NamedTuple):
@@ -177,6 +180,7 @@ def _mesh_without_guard(state: OverlayState, here: MeshHost, members: list[str])
         encryption=encryption,
         has_timeouts=here.has_timeouts,
         restricted=sorted({(port.protocol, port.port) for port in restricted_mesh_ports(state)}),
+        stub_resolvers=here.stub_resolvers,
     )
     return msgspec.structs.replace(
         base,

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from pyswarm.common.network.host_ports import DNS_PORT
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
@@ -21,6 +22,7 @@ from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.mesh_netlink import MeshNetlink
 from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.linux.stub_resolvers import stub_resolvers
 from pyswarm.overlay.linux.table_reconciler import TableReconciler
 from pyswarm.overlay.mesh import allow
 from pyswarm.overlay.mesh.flows import StaleFlows
@@ -192,6 +194,7 @@ class MeshReconciler:
         }
         seen = self._inspect(compare=compare)
         transports = self._transports()
+        has_dns = any(port.published == DNS_PORT for service in state.services.values() for port in service.ports)
         return MeshHost(
             node_id=self._node_id,
             underlay=seen.underlay,
@@ -201,6 +204,7 @@ class MeshReconciler:
             egress_subnets=tuple(subnet for subnets in seen.egress.values() for subnet in subnets),
             attached=guarded | seen.attached,
             has_timeouts=_has_timeouts(),
+            stub_resolvers=stub_resolvers() if has_dns else frozenset(),
         )
 
     def _apply_mesh(self, plan: _MeshPlan, here: MeshHost, *, compare: bool) -> MeshOutcome:

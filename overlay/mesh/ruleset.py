@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.network.host_ports import DNS_PORT, RESOLVED_ADDRS
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.flows import HALF_CLOSED_TIMEOUT_S
 from pyswarm.overlay.types.mesh import Publication
@@ -85,6 +86,7 @@ def mesh_table(
     encryption: Encryption | None = None,
     has_timeouts: bool = False,
     restricted: Sequence[tuple[str, int]] = (),
+    stub_resolvers: Iterable[str] = (),
 ) -> NftTable:
     """Returns the routing mesh's nftables table, which forwards connections to published ports to ready tasks, and
     sets the firewall marks by which they are routed.
@@ -98,6 +100,8 @@ def mesh_table(
     - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
     - ``restricted`` has the protocol and number of each port with an allowlist. Such a port is forwarded only for
       packets that the table of allowlists has marked, and for this host's own connections.
+    - ``stub_resolvers`` are the loopback addresses on which the host has a name server. A published port 53 leaves
+      them alone, and also the addresses of systemd-resolved, even while that program does not run.
     """
     served = [p for p in publications if p.ready]
     idle = [p for p in publications if not p.ready]
@@ -137,6 +141,10 @@ def mesh_table(
         chains["check_flows"] = _CHECK_FLOWS
     if idle:
         chains["arrive"] = _REFUSE_IDLE
+    stubs = sorted({*RESOLVED_ADDRS, *stub_resolvers})
+    spare = [f"ip daddr {addr} th dport {DNS_PORT} accept" for addr in stubs]
+    for name in {_chain_name(p) if p.ready else "arrive" for p in publications if p.published == DNS_PORT}:
+        chains[name] = replace(chains[name], rules=(*spare, *chains[name].rules))
     return NftTable(names.NFT_TABLE, chains, sets | choices)
 
 

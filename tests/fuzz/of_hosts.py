@@ -28,6 +28,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.server import release_of
 from pyswarm.overlay.linux.container_sockets import passive_opens
 from pyswarm.overlay.linux.dockerd import makes_rules, start_time_in
+from pyswarm.overlay.linux.stub_resolvers import stub_resolvers_in
 from pyswarm.overlay.proxy.log_format import access_entry
 from pyswarm.overlay.proxy.runtime_api import backend_connections
 from pyswarm.overlay.wireguard.uapi import parse_status
@@ -44,6 +45,9 @@ MAPS = b"""7f10a000-7f10b000 rw-s 00000000 00:2d 1234       /mnt/data/a b (delet
 SOCKETS = b"""  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
  8254: 00000000:0202 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 202 2 0 0
    0: 00000000000000000000000001000000:0050 00000000000000000000000000000000:0000 07 0:0 0:0 0 1000 0 9 1
+"""
+STUB_RESOLVERS = b""" 8253: 3500007F:0035 00000000:0000 07 00000000:00000000 00:00000000 00000000  991  0 201 2 0 0
+   0: 00000000000000000000000000000000:0035 00000000000000000000000000000000:0000 07 0:0 0:0 0 1000 0 9 1
 """
 LISTENERS = b"""udp UNCONN 0 0 127.0.0.53%lo:53 0.0.0.0:* users:(("systemd-resolve",pid=410,fd=13))
 tcp LISTEN 0 4096 [::]:2377 [::]:* users:(("a (b) c",pid=7,fd=3),("d",pid=8,fd=3))
@@ -134,6 +138,7 @@ LINE_FORMATS = {
     "maps": LineFormat(lambda data: list(writable_mappings(data.split(b"\n"))), MAPS),
     "maps-of-comparison": LineFormat(lambda data: untimed_among(data, [data]), MOUNTS + MAPS),
     "sockets": LineFormat(lambda data: list(bound_sockets("udp", _text(data).split("\n"))), SOCKETS),
+    "stub-resolvers": LineFormat(lambda data: sorted(stub_resolvers_in(_text(data))), STUB_RESOLVERS),
     "ss": LineFormat(lambda data: listeners_in(_text(data)), LISTENERS),
     "resolv-conf": LineFormat(_name_servers, RESOLV_CONF),
     "haproxy-log": LineFormat(lambda data: list(filter(None, map(access_entry, data.split(b"\n")))), REQUESTS),

@@ -9,6 +9,7 @@ from collections import Counter
 from typing import TypeVar
 
 from pyswarm.common.causes import DecisionCause
+from pyswarm.common.network.host_ports import in_the_way
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.colocation import follows
 from pyswarm.common.services.service_versions import versions_of
@@ -261,7 +262,7 @@ class Auditor(StoreLoop):
         assert not limit or of_service < limit or is_exchange, f"too many on a node: {task}"
         assert constraints.fits(constraints.parse(placement.constraints), node), f"on an unfit node: {task}"
         taken = {port for t in there for port in host_ports(t)}
-        assert not taken.intersection(host_ports(task)), f"its port is taken: {task}"
+        assert not in_the_way(taken, host_ports(task)), f"its port is taken: {task}"
         named = {name for t in there for name in _names(t)}
         assert not named.intersection(_names(task)), f"another task has it: {task}"
         if service is not None and follows(service.spec.pyswarm):

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secrets_configs import file_keys
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import (
     ContainerStatus,
@@ -63,7 +64,7 @@ class FakeAgents(StoreLoop):
         self.most_running: Counter[str] = Counter()
         self.health_s = 2.0
         #: The tasks that have an address in a network, or a port of a host.
-        self._held: dict[tuple[str, str | tuple[str, int]], str] = {}
+        self._held: dict[tuple[str, str | HostPort], str] = {}
         self._due: list[tuple[float, int, str]] = []
         self._order = itertools.count()
         self._since: dict[str, tuple[TaskState, float]] = {}
@@ -221,7 +222,7 @@ class FakeAgents(StoreLoop):
             for key in self._alone(task):
                 del self._held[key]
 
-    def _alone(self, task: Task) -> list[tuple[str, str | tuple[str, int]]]:
+    def _alone(self, task: Task) -> list[tuple[str, str | HostPort]]:
         """Returns the task's addresses and host ports, which only one container can have at a time."""
         addresses = [(attached.network_id, attached.addr) for attached in task.networks]
         return [*addresses, *((task.node_id, port) for port in host_ports(task))]

@@ -5,7 +5,7 @@
    that includes the ports on which synchronous volumes are replicated.
 3. Services may share a port only if all publish it in ``host`` mode, as their tasks then run on different nodes.
 4. A new port in ``ingress`` mode is refused if a host that is not away reports a listener on it, or if a Docker
-   Engine has chosen it for another service's task.
+   Engine has chosen it for another service's task. A name server on a loopback address does not count.
 5. A port in ``ingress`` mode without a number gets one from 30000 to 32767: its former number if possible, or else
    the first free one. In ``host`` mode, the Docker Engine of each task's host chooses a missing number.
 6. A port that an update with canaries has removed stays reserved for the stable version until the promotion.
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.drbd.replication_network import replication_port
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.network.host_ports import listening_against_mesh
 from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.services.published_ports import (
     ports_of,
@@ -72,7 +73,7 @@ def allocate_ports(view: View, service: Service, visible: View) -> tuple[PortCon
     if new:
         # The ports in use are indexed first, as there may be a thousand new ports.
         holders, engine_chosen = _holders(others), _engine_chosen_ports(view, others)
-        listeners = {text: node for node in reversed(nodes) for text in node.description.listening}
+        listeners = {text: node for node in reversed(nodes) for text in listening_against_mesh(node.description)}
         reserved = {"ingress": own, "host": own | _replication_ports(view)}
         for port in new:
             if (owner := reserved[port.publish_mode].get(_key(port))) is not None:

@@ -227,6 +227,7 @@ class Dispatcher:
         if node_id in self._sessions and not self._is_leader_at(node_id, underlay_addr):
             await self.conflicts.require_vacant(node_id, given)
             self._heard(node_id)
+        storable = self._storable(given)
 
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(node_id)
@@ -238,7 +239,7 @@ class Dispatcher:
             if data_path_addr not in ("", node.data_path_addr):
                 check_data_path_free(others, node_id, data_path_addr)
             addr = underlay_addr or node.status.addr or peer_host
-            own = without_copied_key(tx.view.nodes.values(), node, given)
+            own = without_copied_key(tx.view.nodes.values(), node, storable)
             heard = described(node, own, tx.now, is_locked=caller.is_locked)
             if not node.description.platform.architecture:
                 heard = as_newcomer(tx.view, heard, tx.now)
@@ -258,6 +259,7 @@ class Dispatcher:
             old.end(None)
             self._note_daily_backup(old, False)
         session = self._sessions[node_id] = AgentSession(node_id, is_locked=caller.is_locked, public_addr=public)
+        session.withheld = None if storable == given else given
         self._withdrawals.opened(node_id)
         self._liveness.opened(node_id, probed_host(peer_host, underlay_addr, request.local_addrs))
         self._check()
@@ -295,6 +297,8 @@ class Dispatcher:
             await self._store_description(
                 session, with_public_addr(decode_description(description), session.public_addr)
             )
+        elif session.withheld is not None and self._store.can_store(previous_release.NEW_FORMAT):
+            await self._store_description(session, session.withheld)
         return self._period_s()
 
     def _note_daily_backup(self, session: AgentSession, has_daily_backup: bool) -> None:
@@ -310,14 +314,21 @@ class Dispatcher:
         sessions = (self._sessions.get(n.id) for n in others if n.spec.role is NodeRole.MANAGER)
         return any(session is not None and session.has_daily_backup for session in sessions)
 
+    def _storable(self, given: NodeDescription) -> NodeDescription:
+        """Returns a node's description without what some manager cannot read yet."""
+        return given if self._store.can_store(previous_release.NEW_FORMAT) else replace(given, listening_addrs={})
+
     async def _store_description(self, session: AgentSession, given: NodeDescription) -> None:
+        storable = self._storable(given)
+
         def build(tx: Transaction) -> None:
             node = tx.view.nodes.get(session.node_id)
             if node is not None:
-                own = without_copied_key(tx.view.nodes.values(), node, given)
+                own = without_copied_key(tx.view.nodes.values(), node, storable)
                 tx.update(described(node, own, tx.now, is_locked=session.is_locked))
 
         await self._update_for(session.node_id, build, "node description")
+        session.withheld = None if storable == given else given
 
     async def assignments(self, node_id: str, session_id: str) -> AsyncGenerator[pb.AssignmentsMessage, None]:
         """Yields numbered messages with the node's tasks and the objects that the node needs, such as networks,

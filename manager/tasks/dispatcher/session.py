@@ -7,6 +7,7 @@ import asyncio
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import NodeDescription
 from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 
@@ -65,6 +66,8 @@ class AgentSession:
         self.public_addr = public_addr
         #: Whether the last heartbeat said that the host has a daily backup of the swarm.
         self.has_daily_backup = False
+        #: The node's last description, if only a part of it is stored, as a manager runs the previous release.
+        self.withheld: NodeDescription | None = None
         #: Set when the session message may differ from the last one sent, and at the end.
         self.message_ready = asyncio.Event()
         self.feed: Feed | None = None

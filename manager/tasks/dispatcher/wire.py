@@ -28,6 +28,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.failures import MAX_FAILURES, Failure
 from pyswarm.common.types.node import (
     MAX_LISTENING,
+    MAX_LISTENING_ADDRS,
     MAX_REPORTED_VOLUMES,
     MAX_ROUTES,
     MAX_TRASH_LOSSES,
@@ -139,6 +140,7 @@ def decode_description(data: bytes) -> NodeDescription:
         engine_cause=given.engine_cause if given.engine_error else None,
         refused_key="",  # only the leader refuses a key
         listening=_listening(given.listening),
+        listening_addrs=_listening_addrs(given),
         role_error=one_line(given.role_error, MAX_TEXT_CHARS),
         routes=_routes(given.routes),
         mtu=given.mtu if MIN_MTU <= given.mtu <= MAX_MTU else 0,
@@ -200,6 +202,24 @@ def _listening(ports: tuple[str, ...]) -> tuple[str, ...]:
         if match is None or not 1 <= int(match[2]) <= MAX_PORT:
             raise InvalidArgument(f'the node listens on "{one_line(text, 32)}", which is no port')
     return tuple(dict.fromkeys(ports))
+
+
+def _listening_addrs(given: NodeDescription) -> dict[str, tuple[str, ...]]:
+    """Returns the addresses of the ports on which a node says it listens, in their canonical form. Raises
+    InvalidArgument for too many addresses, or an invalid address.
+    """
+    listening = set(given.listening)
+    by_port = {port: addrs for port, addrs in given.listening_addrs.items() if addrs and port in listening}
+    if sum(map(len, by_port.values())) > MAX_LISTENING_ADDRS:
+        raise InvalidArgument(f"the node reports more than {MAX_LISTENING_ADDRS} addresses of listening ports")
+    try:
+        # The bytes have no zone, which could be any text.
+        return {
+            port: tuple(str(ip_address(ip_address(addr).packed)) for addr in addrs)
+            for port, addrs in by_port.items()
+        }
+    except ValueError as exc:
+        raise InvalidArgument("the node reports an invalid address of a listening port") from exc
 
 
 def _routes(routes: tuple[HostRoute, ...]) -> tuple[HostRoute, ...]:

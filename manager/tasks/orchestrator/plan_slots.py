@@ -24,6 +24,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from pyswarm.common.causes import DecisionCause
+from pyswarm.common.network.host_ports import in_the_way
 from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import (
     SECOND_NS,
@@ -364,7 +365,7 @@ class PlannedSlot:
         return not task.status.state.ended and any(
             new.replaces == task.id
             and new.node_id == task.node_id
-            and set(host_ports(new)) & set(host_ports(task))
+            and in_the_way(host_ports(task), host_ports(new))
             for new in self.wanted
         )
 

@@ -8,6 +8,7 @@ from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
+from pyswarm.common.network.host_ports import in_the_way, listeners_in_the_way
 from pyswarm.common.nodes.disk_error import DISK_NOT_WRITABLE
 from pyswarm.common.nodes.engine_support import EngineNeeds, lacks_memory_cgroup, refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
@@ -250,7 +251,7 @@ class PlatformFilter(Filter):
 class HostPortFilter(Filter):
     """Accepts the nodes on which the ports that the task publishes in mode ``host`` are free.
 
-    A port is free if no other task publishes it on the node, and the host does not listen on it itself.
+    A port is free if neither another task nor the host itself has it on the same address.
     """
 
     name = "host ports"
@@ -261,9 +262,8 @@ class HostPortFilter(Filter):
         return bool(self.requirements.host_ports)
 
     def check(self, load: NodeLoad) -> bool:
-        listening = load.node.description.listening
         ports = self.requirements.host_ports
-        return all(not load.host_ports[key] and f"{key[0]}/{key[1]}" not in listening for key in ports)
+        return not (in_the_way(load.host_ports, ports) or listeners_in_the_way(load.node.description, ports))
 
     def explain(self, nodes: int) -> str:
         return f"host-mode port already in use on {count(nodes)}"

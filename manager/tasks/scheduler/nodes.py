@@ -6,6 +6,7 @@ from contextlib import contextmanager, nullcontext
 
 from msgspec.structs import replace
 
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.types import Node, Resources, Task, TaskState
 from pyswarm.common.types.node import GenericResource
 from pyswarm.common.types.volume import TaskVolume
@@ -49,7 +50,7 @@ class NodeLoad:
         self.tasks = 0
         self.by_service: dict[str, int] = {}
         #: How many tasks publish each (protocol, port) in mode ``host``, those that still stop included.
-        self.host_ports: Counter[tuple[str, int]] = Counter()
+        self.host_ports: Counter[HostPort] = Counter()
         self.generic = GenericStock()
         self.reserved_cpus = 0
         self.reserved_memory = 0
@@ -118,6 +119,8 @@ class NodeLoad:
             self.volumes[task.id] = task.volumes
         for key in host_ports(task):
             self.host_ports[key] += sign
+            if not self.host_ports[key]:
+                del self.host_ports[key]
         if task.is_wanted:
             self.tasks += sign
             if task.service_id:

@@ -11,6 +11,7 @@ import msgspec
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, shares_in
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
 from pyswarm.common.types import NetworkTransport, Task
@@ -31,8 +32,7 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     """Everything that a task requires of its node, in a hashable form.
 
     ``service_id`` is empty when it does not matter how many of the service's tasks a node has already. ``generic``
-    holds the generic resources as pairs of kind and number, such as ``("gpu", 2)``, and ``host_ports`` holds pairs
-    of protocol and port.
+    holds the generic resources as pairs of kind and number, such as ``("gpu", 2)``.
     """
 
     service_id: str = ""
@@ -40,7 +40,7 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     nano_cpus: int = 0
     memory_bytes: int = 0
     generic: tuple[tuple[str, int], ...] = ()
-    host_ports: tuple[tuple[str, int], ...] = ()
+    host_ports: tuple[HostPort, ...] = ()
     constraints: tuple[str, ...] = ()
     platform: PlatformNeeds = PlatformNeeds()
     volume_drivers: tuple[str, ...] = ()
@@ -75,13 +75,11 @@ class TaskRequirements(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, service_id="", max_replicas=0)
 
 
-def host_ports(task: Task) -> tuple[tuple[str, int], ...]:
-    """Returns the fixed ports that a task publishes in mode ``host``, as pairs of protocol and number."""
+def host_ports(task: Task) -> tuple[HostPort, ...]:
+    """Returns the fixed ports that a task publishes in mode ``host``."""
     if not task.ports:
         return ()
-    return tuple(
-        (p.protocol, p.published_port) for p in task.ports if p.publish_mode == "host" and p.published_port
-    )
+    return tuple(HostPort.of(p) for p in task.ports if p.publish_mode == "host" and p.published_port)
 
 
 def requirements_of(task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:

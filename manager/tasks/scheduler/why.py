@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
+from pyswarm.common.network.host_ports import RESOLVED_ADDRS, in_the_way, listeners_in_the_way
 from pyswarm.common.nodes.engine_support import refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
@@ -317,7 +318,7 @@ def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerS
     is none.
     """
     tasks = (task for task in snapshot.cluster.tasks_on(load.node.id) if not task.status.state.ended)
-    return next((task for task in tasks if set(host_ports(task)) & set(requirements.host_ports)), None)
+    return next((task for task in tasks if in_the_way(host_ports(task), requirements.host_ports)), None)
 
 
 def _held_by(
@@ -327,11 +328,17 @@ def _held_by(
     None.
     """
     if task is not None:
-        protocol, port = next(key for key in host_ports(task) if key in requirements.host_ports)
+        port = in_the_way(host_ports(task), requirements.host_ports)[0]
         name = task.name if snapshot.visible is None or task.id in snapshot.visible else "another stack"
-        return f"{name} has {port}/{protocol} on {_name(load.node)}"
-    busy = [f"{port}/{protocol}" for protocol, port in requirements.host_ports]
-    return f"{_name(load.node)} itself listens on {' or '.join(busy)}"
+        return f"{name} has {port} on {_name(load.node)}"
+    busy = listeners_in_the_way(load.node.description, requirements.host_ports)
+    if busy and all(port.addr in RESOLVED_ADDRS for port in busy):
+        return (
+            f"systemd-resolved has {busy[0]} on {_name(load.node)} (publish the port on one address or in mode "
+            "ingress, or set DNSStubListener=no in /etc/systemd/resolved.conf)"
+        )
+    names = dict.fromkeys(map(str, busy or requirements.host_ports))
+    return f"{_name(load.node)} itself listens on {_list(list(names))}"
 
 
 def _agent_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:

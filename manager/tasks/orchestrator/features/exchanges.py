@@ -7,6 +7,7 @@ successor waits for an address or port too.
 
 from collections.abc import Sequence
 
+from pyswarm.common.network.host_ports import HostPort, in_the_way
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.tables import held_addresses
@@ -32,10 +33,10 @@ def release_steps(view: View, service: Service, tasks: Sequence[Task]) -> tuple[
 
 def hands_over(view: View, service: Service, taker: Service) -> bool:
     """Returns whether a task of the service still has a fixed address or a host port that ``taker`` needs."""
-    ports = {(p.protocol, p.published_port) for p in taker.endpoint.ports if p.publish_mode == "host"}
-    ports -= {(port.protocol, port.published_port) for port in service.endpoint.ports}
+    ports = {HostPort.of(port) for port in taker.endpoint.ports if port.publish_mode == "host"}
+    ports.difference_update(in_the_way(ports, map(HostPort.of, service.endpoint.ports)))
     return any(
-        task.is_wanted and (ports.intersection(host_ports(task)) or taker.id in _address_owner_ids(view, task))
+        task.is_wanted and (in_the_way(host_ports(task), ports) or taker.id in _address_owner_ids(view, task))
         for task in view.tasks.by_service(service.id)
     )
 
@@ -61,5 +62,5 @@ def _exchanges_ports(view: View, old: Task, new: Task) -> bool:
         return False
     updated = (other for other in view.services.values() if other.id != old.service_id and is_active(other))
     others = [task for other in updated for task in view.tasks.by_service(other.id) if task.is_wanted]
-    is_awaited = any(task.lacks_node and given.intersection(host_ports(task)) for task in others)
-    return is_awaited and any(task.is_placed and taken.intersection(host_ports(task)) for task in others)
+    is_awaited = any(task.lacks_node and in_the_way(given, host_ports(task)) for task in others)
+    return is_awaited and any(task.is_placed and in_the_way(host_ports(task), taken) for task in others)

@@ -273,11 +273,11 @@ async def test_ports_published_in_mode_host_are_reported_and_do_not_count_as_the
     task = msgspec.structs.replace(a_task(NODE), ports=(fixed, any_port))
     lent = (fixed, msgspec.structs.replace(any_port, published_port=49_153))
     async with bench(tmp_path, assigned=[task]) as b:
-        assert b.worker.host_ports() >= {("tcp", 8080)}, "before it is started"
+        assert b.worker.host_ports() >= {("tcp", 8080, "")}, "before it is started"
         b.engine.lend = lent
         await b.reaches(task, S.RUNNING)
         assert b.worker.statuses[task.id].port_status == lent
-        assert {("tcp", 8080), ("tcp", 49_153)} <= b.worker.host_ports()
+        assert {("tcp", 8080, ""), ("tcp", 49_153, "")} <= b.worker.host_ports()
         await b.worker.incremental([wanted(task, S.SHUTDOWN)])
         await b.reaches(task, S.SHUTDOWN, passing=False)
         assert b.worker.statuses[task.id].port_status == ()

@@ -16,14 +16,17 @@ from pyswarm.agent.host.listening import (
     MAX_LISTENING,
     BoundSocket,
     ListeningPorts,
+    OwnPorts,
     SocketAges,
     bound_sockets,
     container_listeners,
     format_ports,
     read_sockets,
 )
+from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types.domain_status import ListeningPort
+from pyswarm.common.types.node import MAX_LISTENING_ADDRS
 from pyswarm.overlay.linux.tcp_sockets import TcpListener
 
 TCP = """\
@@ -77,15 +80,25 @@ def test_a_udp_socket_on_an_ephemeral_port_counts_as_a_server_only_after_a_while
 
 def test_reports_are_in_order_bounded_and_without_the_ports_of_tasks() -> None:
     sockets = [BoundSocket("udp", 53, "1"), BoundSocket("tcp", 8080, "2"), BoundSocket("tcp", 22, "3")]
-    assert format_ports(sockets, []) == ("tcp/22", "udp/53", "tcp/8080")
-    assert format_ports([*sockets, *sockets], [("tcp", 8080), ("tcp", 53)]) == ("tcp/22", "udp/53")
-    many = [BoundSocket("tcp", number, "") for number in range(1, 60_000)]
-    assert len(format_ports(many, [])) == MAX_LISTENING
-    assert format_ports(many, [])[-1] == f"tcp/{MAX_LISTENING}"
+    assert format_ports(sockets, []).names == ("tcp/22", "udp/53", "tcp/8080")
+    ours = [HostPort("tcp", 8080), HostPort("tcp", 53)]
+    assert format_ports([*sockets, *sockets], ours).names == ("tcp/22", "udp/53")
+    many = format_ports([BoundSocket("tcp", number, "", "10.0.0.1") for number in range(1, 6000)], [])
+    assert (len(many.names), len(many.addrs)) == (MAX_LISTENING, MAX_LISTENING_ADDRS)
+    assert many.names[-1] == f"tcp/{MAX_LISTENING}"
+
+
+def test_a_port_is_reported_with_the_addresses_that_no_task_has() -> None:
+    sockets = [BoundSocket("udp", 53, "", addr) for addr in ("127.0.0.54", "192.168.1.5", "127.0.0.53")]
+    sockets += [BoundSocket("tcp", 22, "", addr) for addr in ("0.0.0.0", "::")]
+    ours = [HostPort("udp", 53, "192.168.1.5"), HostPort("udp", 53)]
+    assert format_ports(sockets, ours) == OwnPorts(("tcp/22", "udp/53"), {"udp/53": ("127.0.0.53", "127.0.0.54")})
+    mapped = TCP6[1].replace("0" * 32, "0000000000000000FFFF00000100007F", 1)
+    assert [found.addr for found in bound_sockets("tcp", [*TCP6, mapped])] == ["::", "127.0.0.1"]
 
 
 async def test_listening_ports_are_reported_only_when_they_change() -> None:
-    clock, there, ours = VirtualClock(), [BoundSocket("tcp", 22, "1")], set[tuple[str, int]]()
+    clock, there, ours = VirtualClock(), [BoundSocket("tcp", 22, "1")], set[HostPort]()
     told: list[tuple[str, ...]] = []
 
     def read() -> tuple[list[BoundSocket], range]:
@@ -94,15 +107,16 @@ async def test_listening_ports_are_reported_only_when_they_change() -> None:
         return list(there), CLIENTS
 
     ports = ListeningPorts(clock, lambda: ours, read)
-    watch = WatchedFact[tuple[str, ...]](clock, "the ports", ports.now, (), lambda: told.append(watch.seen))
-    for change in (lambda: None, lambda: there.append(BoundSocket("tcp", 80, "2")), lambda: ours.add(("tcp", 22))):
+    watch = WatchedFact[OwnPorts](clock, "the ports", ports.now, OwnPorts(), lambda: told.append(watch.seen.names))
+    web, ssh = BoundSocket("tcp", 80, "2"), HostPort("tcp", 22)
+    for change in (lambda: None, lambda: there.append(web), lambda: ours.add(ssh)):
         change()
         await watch.refresh()
         await watch.refresh()
     assert told == [("tcp/22",), ("tcp/22", "tcp/80"), ("tcp/80",)]
     there.clear()
     await watch.refresh()
-    assert told[-1] == watch.seen == ("tcp/80",), "what cannot be read leaves what is known"
+    assert told[-1] == watch.seen.names == ("tcp/80",), "what cannot be read leaves what is known"
 
 
 async def test_a_followed_fact_is_read_after_a_change_a_failure_or_a_long_time() -> None:
@@ -134,7 +148,7 @@ def test_real_listening_sockets_are_found() -> None:
 def test_the_listeners_of_drbd_are_not_the_hosts_own(monkeypatch: pytest.MonkeyPatch) -> None:
     listeners = {
         socket.AF_INET: [TcpListener("169.254.192.1", 7800, 0, 1), TcpListener("127.0.0.1", 22, 0, 2)],
-        socket.AF_INET6: [TcpListener("", 25, 0, 3)],
+        socket.AF_INET6: [TcpListener("::", 25, 0, 3)],
     }
     monkeypatch.setattr(listening, "tcp_listeners", listeners.get)
     assert [found.port for found in read_sockets()[0] if found.protocol == "tcp"] == [22, 25]

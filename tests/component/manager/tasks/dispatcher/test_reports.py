@@ -13,6 +13,8 @@ from support.agents import a_network, a_task
 from support.bare_agent import BareAgent, new_task, put, state_of
 from support.managers import TestCluster
 
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.errors import (
     FailedPrecondition,
     InvalidArgument,
@@ -24,6 +26,7 @@ from pyswarm.common.types import (
     ContainerSpec,
     ContainerStatus,
     Mount,
+    NodeDescription,
     TaskSpec,
     TaskState,
     TaskStatus,
@@ -219,3 +222,20 @@ async def test_a_status_with_an_invalid_time_gets_the_managers_time(
     stored = cluster.store.view.tasks.get(task.id)
     assert stored is not None
     assert abs((datetime.now(UTC) - stored.status.timestamp).total_seconds()) < 60
+
+
+async def test_the_addresses_of_a_nodes_ports_are_stored_once_all_managers_read_them(
+    cluster: TestCluster, agent: BareAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given = NodeDescription(hostname="w1", listening=("udp/53",), listening_addrs={"udp/53": ("127.0.0.53",)})
+    await agent.open()
+    with monkeypatch.context() as upgrade:
+        upgrade.setattr(cluster.store, "can_store", lambda number: number < NEW_FORMAT)
+        await agent.heartbeat(with_format(given, NEW_FORMAT))
+    node = cluster.store.view.nodes.get(agent.node_id)
+    assert node is not None
+    assert (node.description.listening, node.description.listening_addrs) == (given.listening, {})
+    await agent.heartbeat()
+    node = cluster.store.view.nodes.get(agent.node_id)
+    assert node is not None
+    assert node.description.listening_addrs == given.listening_addrs

@@ -206,6 +206,15 @@ def test_invalid_listening_ports_are_refused(ports: tuple[str, ...]) -> None:
     assert str(caught.value).isprintable()
 
 
+def test_the_addresses_of_listening_ports_are_checked() -> None:
+    addrs = {"udp/53": ("127.0.0.53", "FE80::1%a\n"), "tcp/1": ("::1",)}
+    kept = described(listening=("udp/53",), listening_addrs=addrs).listening_addrs
+    assert kept == {"udp/53": ("127.0.0.53", "fe80::1")}
+    for wrong in (("",), ("localhost",), ("::1",) * 257):
+        with pytest.raises(InvalidArgument, match="address"):
+            described(listening=("udp/53",), listening_addrs={"udp/53": wrong})
+
+
 def test_a_description_has_room_for_the_allowed_number_of_listening_ports() -> None:
     ports = tuple(f"tcp/{number}" for number in range(61_440, 61_440 + MAX_LISTENING))
     assert described(listening=ports).listening == ports

@@ -258,6 +258,31 @@ def test_nothing_is_overbooked_and_equal_nodes_stay_even(
             assert max(all_counts) - min(all_counts) <= 1
 
 
+@pytest.mark.parametrize(
+    ("held", "wanted", "is_free"),
+    [
+        ("127.0.0.53", "192.168.1.5", True),
+        ("127.0.0.53", "::", True),
+        ("0.0.0.0", "2001:db8::1", True),
+        ("127.0.0.53", "127.0.0.53", False),
+        ("127.0.0.53", "0.0.0.0", False),
+        ("127.0.0.53", "", False),
+        ("0.0.0.0", "192.168.1.5", False),
+        ("2001:db8::1", "2001:DB8:0::1", False),
+        ("", "192.168.1.5", False),
+    ],
+)
+def test_a_host_port_is_in_use_only_on_the_addresses_that_have_it(held: str, wanted: str, is_free: bool) -> None:
+    port = PortConfig(protocol="udp", target_port=53, published_port=53, publish_mode="host")
+    description = NodeDescription(listening=("udp/53",), listening_addrs={"udp/53": (held,)} if held else {})
+    of_host, of_task = ClusterLoad([replace(node("n1"), description=description)]), ClusterLoad([node("n1")])
+    of_task.observe_task(None, replace(on_node("other", "n1"), ports=(replace(port, host_ip=held),)))
+    task = replace(waiting("t"), ports=(replace(port, host_ip=wanted),))
+    for cluster in (of_host, of_task):
+        (placed,) = planned([task], SchedulerSnapshot(cluster))
+        assert bool(placed.node_id) == is_free
+
+
 def test_a_host_port_is_given_to_one_task_on_each_node() -> None:
     port = PortConfig(target_port=80, published_port=8080, publish_mode="host")
     busy = replace(node("n1"), description=NodeDescription(listening=("tcp/8080",)))
