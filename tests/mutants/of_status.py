@@ -50,7 +50,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "status-is-healthy-for-an-unknown-cause",
         "a service that lacks ready tasks for too long is an error, whatever the cause",
-        "service_problem",
+        "_lack_problem",
         "if overdue or has_failed",
         "if has_failed",
         _SHORTFALL,
