@@ -252,6 +252,9 @@ def test_a_project_shows_its_history(swarm: Cluster, page: Page, tmp_path: Path)
     shows(page, "/stacks/blog", "pyswarm compose -p blog rollback 1")
     rows = page.get_by_role("table", name="History").get_by_role("row").filter(has_text="healthy")
     expect(rows).to_have_text([re.compile(r"^2.*web \(args\)"), re.compile(r"^1.*\+web")])
+    visit(page, "/services/blog_web")
+    button(page, "Roll back").click()
+    expect(page.get_by_role("dialog")).to_contain_text(re.compile("stay as they are.*compose -p blog rollback 1"))
     pyswarm(swarm, *compose, "down", "-v")
 
 

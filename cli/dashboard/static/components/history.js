@@ -1,14 +1,16 @@
-// The table of a stack's or Compose project's last deployments.
+// The table of a stack's or Compose project's last deployments, and the command that rolls it back.
 
 import { useApi } from "../lib/api.js";
 import { command } from "../lib/format.js";
 import { html } from "../lib/ui.js";
 import { Card } from "./page.js";
 import { Ago, Badge, Command } from "./parts.js";
+import { stackOf } from "./services.js";
 import { Table } from "./table.js";
 
 /** How often the history is polled, as a deployment's state changes without an event. */
 const INTERVAL_MS = 5000;
+const PROJECT_LABEL = "pyswarm.compose.project";
 const TONES = { healthy: "ok", applying: "busy", starting: "busy", "awaiting promotion": "busy", failed: "error", incomplete: "error", interrupted: "warning" };
 
 /** Lists a deployment's changes, and says if it was made by a client that makes no backup first. */
@@ -31,15 +33,33 @@ const COLUMNS = [
   { title: "Changes", cell: (each) => html`<span class="long">${changesOf(each)}</span>` },
 ];
 
-/** Renders a project's deployments and the command for a rollback. Renders nothing for a stack without a history. */
-export function History({ project, isStack }) {
-  const { data } = useApi(`/pyswarm/projects/${encodeURIComponent(project)}/deployments`, { everyMs: INTERVAL_MS });
+/**
+ * Returns the deployments of the stack or project to which `services` belong, and in `back` the command for its
+ * rollback, if it has a deployment to return to.
+ */
+function useHistory(services) {
+  const name = stackOf(services[0]);
+  const { data } = useApi(name && `/pyswarm/projects/${encodeURIComponent(name)}/deployments`, { everyMs: INTERVAL_MS });
+  const target = data?.find((deployment) => deployment.IsRollbackTarget);
+  const isProject = services.some(({ Spec }) => Spec.Labels?.[PROJECT_LABEL]);
+  const words = isProject ? ["compose", "-p", name, "rollback"] : ["stack", "rollback", name];
+  return { data, back: target && html`<${Command} text=${command("pyswarm", ...words, target.Number)} />` };
+}
+
+/** Says that a service's rollback does not undo the deployment of its stack or project, and names the command that does. */
+export function StackRollback({ service }) {
+  const { back } = useHistory([service]);
+  return back && html`
+    <p class="notice warning">The other services of ${stackOf(service)} stay as they are. To undo the whole deployment, run this command instead:</p>
+    ${back}`;
+}
+
+/** Renders the deployments of the stack or project to which `services` belong, and the command for a rollback. */
+export function History({ services }) {
+  const { data, back } = useHistory(services);
   if (!data?.length) return null;
-  const target = data.find((each) => each.IsRollbackTarget);
   // The API lists a backup with the deployment whose data it has, which is the one before.
   const rows = data.map((each) => ({ ...each, madeBackupAt: data.find(({ Number }) => Number === each.Number - 1)?.BackedUpAt }));
-  const words = isStack ? ["stack", "rollback", project] : ["compose", "-p", project, "rollback"];
-  const back = target && html`<${Command} text=${command("pyswarm", ...words, target.Number)} />`;
   return html`
     <${Card} title="History" actions=${back} flush>
       <${Table} label="History" rows=${rows.toReversed()} rowKey=${(each) => each.Number} columns=${COLUMNS} />

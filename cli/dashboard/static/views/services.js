@@ -2,6 +2,7 @@
 
 import { Action } from "../components/action.js";
 import { Differences } from "../components/differences.js";
+import { StackRollback } from "../components/history.js";
 import { Card, Empty, Facts, Loaded, Page } from "../components/page.js";
 import { Ago } from "../components/parts.js";
 import { UsagePlots } from "../components/plot.js";
@@ -69,6 +70,7 @@ function Actions({ service }) {
       ${service.UpdateStatus?.State.startsWith("rollback") && html`<${RolledBackVersion} service=${service} />`}
       <${Downtime} service=${service} config=${service.PreviousSpec?.RollbackConfig} />
       ${service.PreviousSpec && html`<${Differences} from=${service.Spec} to=${service.PreviousSpec} />`}
+      <${StackRollback} service=${service} />
     <//>`;
 }
 

@@ -55,8 +55,6 @@ export function Stacks() {
     <//>`;
 }
 
-const PROJECT_LABEL = "pyswarm.compose.project";
-
 export function StackDetails({ params: { name } }) {
   const result = useServices({ label: { [`${STACK_LABEL}=${name}`]: true } });
   const services = result.data ?? [];
@@ -77,7 +75,7 @@ export function StackDetails({ params: { name } }) {
           <${Problems} problems=${problems} />
           <${Card} title="Services" flush><${ServiceTable} services=${services} /><//>
           ${dataCards}
-          <${History} project=${name} isStack=${!services.some(({ Spec }) => PROJECT_LABEL in Spec.Labels)} />
+          <${History} services=${services} />
           <${UsagePlots} of=${{ stack: name }} />`}
       <//>
     <//>`;
