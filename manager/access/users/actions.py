@@ -1,6 +1,5 @@
 """Creates, changes and removes users."""
 
-import re
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from typing import TypeVar
@@ -9,24 +8,17 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 
-from pyswarm.common.docker.object_names import check_file_name
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.text import excerpt
-from pyswarm.common.types import PERMISSIONS, Access, Cluster, User, UserCertificate, timestamp
-from pyswarm.common.types.user import MAX_USERS, ROLES
+from pyswarm.common.security.user_rules import check_user, parse_patterns
+from pyswarm.common.types import Access, Cluster, User, UserCertificate, timestamp
+from pyswarm.common.types.user import MAX_USERS
 from pyswarm.manager.access.users.authority import certify, create_authority
-from pyswarm.manager.access.users.domains import parse_patterns
-from pyswarm.manager.access.users.rights import USER_PERMISSIONS
 from pyswarm.manager.consensus.state import Store, Transaction, View
 
 T = TypeVar("T")
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]*")
-MAX_NAME_CHARS = 63
-MAX_STACKS = 100
-MAX_GRANTED_FILES = 100
 USER_LIFE = timedelta(days=365)
 #: How long a certificate of the API's server is valid. Managers ask for a new certificate long before that.
 SERVER_LIFE = timedelta(days=7)
@@ -177,39 +169,6 @@ class UserActions:
 
     def _now(self) -> datetime:
         return timestamp(self._clock.now())
-
-
-def check_user(user: User) -> None:
-    """Raises InvalidArgument if a user's name, role, stacks, permissions or allowance (of disk space for volumes)
-    are invalid, if an admin has stacks or permissions, or if a user has domains without being limited to stacks.
-    """
-    if len(user.name) > MAX_NAME_CHARS or not _NAME.fullmatch(user.name):
-        raise InvalidArgument(
-            f'invalid user name "{excerpt(user.name)}": only [a-zA-Z0-9][a-zA-Z0-9_.@-] are allowed, '
-            f"{MAX_NAME_CHARS} characters at most"
-        )
-    if user.role not in ROLES:
-        raise InvalidArgument(
-            f'invalid role "{excerpt(user.role)}": it must be {", ".join(ROLES[:-1])} or {ROLES[-1]}'
-        )
-    if user.role == "admin" and (user.stacks or user.allowed):
-        raise InvalidArgument("an admin may do everything: stacks and permissions are for the other roles")
-    if len(user.stacks) > MAX_STACKS or not all(user.stacks):
-        raise InvalidArgument(f"a user's stacks must have names, and there may be {MAX_STACKS} of them")
-    if user.domains and not user.stacks:
-        raise InvalidArgument(
-            "only users who are limited to stacks are limited to domains: give --stack, or --domain ''"
-        )
-    if len(granted := (*user.secrets, *user.configs)) > MAX_GRANTED_FILES:
-        raise InvalidArgument(f"a user may be granted at most {MAX_GRANTED_FILES} secrets and configs")
-    for name in granted:
-        check_file_name(name)
-    if not 0 <= user.volume_allowance_bytes < 2**63:
-        raise InvalidArgument("a user's allowance for volumes must be 0 or more bytes")
-    for name in user.allowed:
-        if name not in (*PERMISSIONS, *USER_PERMISSIONS):
-            known = ", ".join((*PERMISSIONS, *USER_PERMISSIONS))
-            raise InvalidArgument(f'there is no permission "{excerpt(name)}"; there are {known}')
 
 
 def _require_ca(access: Access) -> None:

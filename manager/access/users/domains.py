@@ -11,33 +11,14 @@
 
 from collections.abc import Collection, Iterable
 
-from pyswarm.common.domains.labels import is_wildcard, parse_name, read_spec, wildcard_of
-from pyswarm.common.errors import InvalidArgument, PermissionDenied
-from pyswarm.common.text import excerpt
+from pyswarm.common.domains.labels import is_wildcard, read_spec, wildcard_of
+from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.types import Domain, Endpoint, Service, User
 from pyswarm.manager.access.users.grants import domain_grant
 from pyswarm.manager.access.users.visibility import sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.domains import sharing_names
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
-
-MAX_PATTERNS = 100
-
-
-def parse_patterns(texts: tuple[str, ...]) -> tuple[str, ...]:
-    """Normalizes the domains that an admin grants to a user, and drops duplicates. Each is a name, or ``*.NAME``
-    for all names below ``NAME``. Raises InvalidArgument for an invalid domain, and for more than ``MAX_PATTERNS``.
-    """
-    if len(texts) > MAX_PATTERNS:
-        raise InvalidArgument(f"{len(texts)} domains are given, at most {MAX_PATTERNS} are allowed for a user")
-    return tuple(dict.fromkeys(map(_pattern, texts)))
-
-
-def _pattern(text: str) -> str:
-    name = text.removeprefix("*.")
-    if "*" in name or "/" in name:
-        raise InvalidArgument(f'invalid domain "{excerpt(text)}": grant NAME or *.NAME, without a path')
-    return text.removesuffix(name) + parse_name(name)
 
 
 def _is_granted(name: str, patterns: Iterable[str]) -> bool:

@@ -25,6 +25,7 @@ from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import is_off_host_disk
 from pyswarm.common.errors import NotFound, PermissionDenied
+from pyswarm.common.security.user_rules import EXEC, LOGINS
 from pyswarm.common.services.drill_labels import check_command
 from pyswarm.common.services.sidecars import sharing_network
 from pyswarm.common.types import (
@@ -53,15 +54,8 @@ from pyswarm.manager.consensus.state.references import file_object, users_of
 from pyswarm.manager.resources.fileversions.following import followed, following_specs
 from pyswarm.manager.resources.volume_records.groups import group_of
 
-#: The permission that lets an operator's services use the swarm's own credentials for registries.
-LOGINS = "registry-login"
-#: The permission that lets an operator start processes in containers, and send signals to those processes or to a
-#: service's containers. Stopping a service needs no permission, even if the stop sends SIGKILL.
-_EXEC = "exec"
 #: What the permission of a call allows, for the error message.
-_ACTIONS = {_EXEC: "start processes in containers"}
-#: Permissions that only users need: the swarm's policy has no say in them.
-USER_PERMISSIONS = (_EXEC, "host-port", "oom-score-adj", "ulimit", LOGINS)
+_ACTIONS = {EXEC: "start processes in containers"}
 #: The usual ports of Docker's API, which a host may not report while its daemon starts.
 _API_PORTS = frozenset({"tcp/2375", "tcp/2376"})
 #: The highest ulimits that take nothing from other processes: the kernel's defaults.
