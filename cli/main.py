@@ -24,9 +24,12 @@ def _group(name: str, text: str, example: str, entries: dict[str, LazyCommand]) 
 
 _SWARM = {
     "advertise": LazyCommand("commands.swarm.commands", "advertise", "Change this manager's advertised address"),
+    "apply": LazyCommand("commands.swarmfile.commands", "apply", "Make the swarm match a file of 'swarm export'"),
     "backup": LazyCommand("commands.swarm.backup", "backup", "Back up the swarm to a file"),
     "ca": LazyCommand("commands.swarm.ca", "ca", "Display and rotate the root CA"),
     "create": LazyCommand("provision.create", "create", "Install hosts over SSH, and create a swarm of them"),
+    "diff": LazyCommand("commands.swarmfile.commands", "diff", "Show what 'apply' would change"),
+    "export": LazyCommand("commands.swarmfile.commands", "export", "Print the swarm apart from its stacks, as YAML"),
     "init": LazyCommand("commands.swarm.commands", "init", "Initialize a swarm"),
     "join": LazyCommand("commands.swarm.commands", "join", "Join a swarm as a node and/or manager"),
     "join-token": LazyCommand("commands.swarm.commands", "join_token", "Manage join tokens"),

@@ -43,7 +43,18 @@ def _tag_in_yaml_1_1(writer: _StackDumper, text: str) -> Any:
     return writer.resolve(yaml.ScalarNode, text, (True, False))
 
 
+class BlockText(str):
+    """A text with line ends or control characters, which is written as a literal block or else with escapes."""
+
+
+def _block(writer: _StackDumper, text: BlockText) -> yaml.Node:
+    # A block that ends with an empty line would end the document.
+    is_block = text.replace("\n", "").isprintable() and not f"\n{text}".endswith("\n\n")
+    return writer.represent_scalar(_TEXT, str(text), "|" if is_block else '"')
+
+
 _StackDumper.add_representer(str, _text)
+_StackDumper.add_representer(BlockText, _block)
 
 
 def dump(config: Config) -> str:

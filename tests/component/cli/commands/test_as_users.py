@@ -48,6 +48,7 @@ service rollback -d app_web; service rm app_new; task inspect app_web.1; task in
 swarm advertise; swarm backup backup; swarm ca; swarm ca --rotate; swarm init; swarm join --token t {closed}
 swarm join-token worker; swarm leave; swarm rebalance --dry-run; swarm restore file; swarm unlock
 swarm unlock-key; swarm update --task-history-limit 3; swarm upgrade {closed}
+swarm export; swarm diff swarm.yml; swarm apply -f swarm.yml
 swarm move-in undo {closed}; swarm move-in finish {closed}
 user ca; user create bob --role viewer; user ls; user update ann --renew; user rm bob
 volume adopt app_data; volume backup -d app_data; volume failover -f app_data; volume inspect app_data; volume ls
@@ -104,6 +105,7 @@ async def test_no_command_ends_in_an_internal_error(
     monkeypatch.setattr("pyswarm.gateway.streams.logs.OPEN_TIMEOUT_S", 0.0)
     async with compose_swarm(tmp_path, monkeypatch) as swarm:
         (swarm.directory / "file").write_text("content")
+        (swarm.directory / "swarm.yml").write_text("users: {}")
         swarm.write(SERVICES, **TOP)
         await swarm.compose("up")
         await swarm.store.update(give_containers)

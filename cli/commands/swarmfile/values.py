@@ -1,0 +1,136 @@
+"""The values of a swarm file, and the shapes that read them. Pure."""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from pyswarm.cli.composefile.syntax.scalars import as_text
+from pyswarm.cli.composefile.syntax.shapes import Field, Fields, FormatVersion, Items, MappingOf, Scalar, Shape
+from pyswarm.cli.composefile.syntax.shared import or_nothing
+from pyswarm.cli.composefile.syntax.value import Value
+from pyswarm.cli.specs.backups import interval_text
+from pyswarm.common.values.durations import go_duration, in_go_units, parse_duration
+from pyswarm.common.values.sizes import parse_size
+
+#: One object, such as a user, with the keys that it has in the file.
+Entry = dict[str, Any]
+#: The objects of a swarm or a file, by section and name. The settings are one object with an empty name.
+Sections = dict[str, dict[str, Entry]]
+
+#: The tag of a YAML value whose variables are not set. Its data says which variables these are.
+UNSET_TAG = "unset"
+#: The keys whose texts are free-form, so that users may keep credentials in them.
+FREE_FORM_KEYS = frozenset(
+    {"Command", "Args", "Test", "Labels", "ContainerLabels", "Options", "DriverOpts"}
+    | {"labels", "log_opt", "driver_opts", "server", "acme_directory"}
+)
+_CREDENTIAL = re.compile(
+    r"://[^\s/]{0,999}@|://\S{0,999}(?:\?|/(?=[a-z_-]{0,99}[0-9])[\w-]{20})"
+    r"|passw|passphrase|(?<![a-z])pass\b(?<!proxy_pass)(?<!gi_pass)|requirepass|masterauth|(?<!/run/)secret|token"
+    r"|credential|basicauth|authorization|(?:api|access|private|encryption).?key",
+    re.IGNORECASE,
+)
+_SECRET_PATH = re.compile(r"/run/secrets/[\w.-]*")
+
+
+@dataclass(frozen=True)
+class Missing:
+    """A reference to a variable that is not set or a file that does not exist, at the dotted ``path``."""
+
+    where: Value
+    path: str
+    reason: str
+
+
+class Stored:
+    """Stands for a value that the swarm has and never shows, such as the content of a secret."""
+
+
+STORED = Stored()
+
+
+class Amount(int):
+    """A number in the API's unit, whose text has the unit that people write."""
+
+
+class Nanoseconds(Amount):
+    def __str__(self) -> str:
+        return re.sub(r"(?<=h)0m0s$|(?<=m)0s$", "", go_duration(int(self)))
+
+
+class Seconds(Amount):
+    def __str__(self) -> str:
+        return interval_text(int(self)) if self else "0"
+
+
+class Bytes(Amount):
+    def __str__(self) -> str:
+        for unit, power in (("T", 4), ("G", 3), ("M", 2), ("K", 1)):
+            if self > 0 and self % 1024**power == 0:
+                return f"{self // 1024**power}{unit}"
+        return str(int(self))
+
+
+class FileMode(Amount):
+    def __str__(self) -> str:
+        return f"0{self:o}"
+
+
+def may_be_secret(text: str) -> bool:
+    """Returns whether a text names a credential, or has a URL with a password, a query or a long token."""
+    return _CREDENTIAL.search(_SECRET_PATH.sub("", text)) is not None
+
+
+class OrMissing:
+    """Reads a value with ``shape``, or as ``Missing`` if its variables are not set."""
+
+    def __init__(self, shape: Shape) -> None:
+        self._shape = shape
+        self.kinds = shape.kinds
+
+    def read(self, value: Value, path: str, version: FormatVersion) -> Any:
+        if value.tag == UNSET_TAG:
+            return Missing(value, path, value.data)
+        return self._shape.read(value, path, version)
+
+
+def scalar(*kinds: str, convert: Callable[[Any], Any] | None = None) -> Shape:
+    """Returns the shape of a single value of one of the YAML types ``kinds``."""
+    return OrMissing(Scalar(*kinds, convert=convert))
+
+
+def text_as(convert: Callable[[str], Any]) -> Shape:
+    """Returns the shape of a text that ``convert`` parses. Whole numbers and booleans need no quotes."""
+
+    def parse(given: Any) -> Any:
+        if isinstance(given, float):
+            raise ValueError("put this number in quotes, or it would lose its spelling")
+        return convert(as_text(given))
+
+    return scalar("string", "number", "boolean", convert=parse)
+
+
+def choice(*words: str) -> Shape:
+    """Returns the shape of a text that must be one of ``words``."""
+
+    def check(text: str) -> str:
+        if text not in words:
+            raise ValueError(f"must be one of {', '.join(filter(None, words))}")
+        return text
+
+    return text_as(check)
+
+
+def entry(**shapes: Shape) -> Shape:
+    """Returns the shape of a mapping with these keys. Empty values are kept, as they differ from absent keys."""
+    return or_nothing(Fields({key: Field(shape, keep=True) for key, shape in shapes.items()}, extra=0))
+
+
+TEXT = text_as(str)
+TEXTS = Items(TEXT)
+TEXT_MAP = or_nothing(MappingOf(TEXT))
+SWITCH = scalar("boolean")
+WHOLE = scalar("integer")
+DURATION = text_as(lambda text: Nanoseconds(parse_duration(in_go_units(text))))
+SIZE = text_as(lambda text: Bytes(-1 if text == "-1" else parse_size(text)))
