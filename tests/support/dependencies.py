@@ -1,6 +1,8 @@
 """What pyproject.toml makes pip install."""
 
 import tomllib
+from collections.abc import Iterable
+from pathlib import Path
 
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
@@ -18,11 +20,8 @@ def dependencies(**environment: str) -> dict[str, str]:
     """Returns the version specifiers of the project's dependencies, by name. ``environment`` overrides this
     machine's values in environment markers.
     """
-    return {
-        canonicalize_name(each.name): str(each.specifier)
-        for each in map(Requirement, _PROJECT["project"]["dependencies"])
-        if each.marker is None or each.marker.evaluate(environment)
-    }
+    found = map(Requirement, without_markers(_PROJECT["project"]["dependencies"], **environment))
+    return {canonicalize_name(requirement.name): str(requirement.specifier) for requirement in found}
 
 
 def all_requirements() -> list[Requirement]:
@@ -31,10 +30,20 @@ def all_requirements() -> list[Requirement]:
     return [Requirement(text) for each in lists for text in each]
 
 
-def pinned(**environment: str) -> list[str]:
-    """Returns the pins of the constraints file that apply, without their markers. ``environment`` overrides this
+def pinned(constraints: Path = CONSTRAINTS, **environment: str) -> list[str]:
+    """Returns the pins of a constraints file that apply, without their markers. ``environment`` overrides this
     machine's values in environment markers.
     """
-    lines = filter(None, (line.partition("#")[0].strip() for line in CONSTRAINTS.read_text().splitlines()))
-    pins = (each for each in map(Requirement, lines) if each.marker is None or each.marker.evaluate(environment))
-    return [f"{each.name}{each.specifier}" for each in pins]
+    lines = (line.partition("#")[0].strip() for line in constraints.read_text().splitlines())
+    return without_markers(filter(None, lines), **environment)
+
+
+def without_markers(requirements: Iterable[str], **environment: str) -> list[str]:
+    """Returns the requirements that apply, without their markers. ``environment`` overrides this machine's values
+    in environment markers.
+    """
+    return [
+        f"{requirement.name}{requirement.specifier}"
+        for requirement in map(Requirement, requirements)
+        if requirement.marker is None or requirement.marker.evaluate(environment)
+    ]

@@ -13,7 +13,7 @@ from support.requester import Requester
 from systemd.hosts import CACHE, DEBIAN_12, NOT_CLONED, ROOT, make_once, run
 from systemd.laptop import Laptop, alias, laptop_and_servers
 from systemd.provider import INTERNET, SUDO_USER, Server
-from systemd.wheels import fetch_wheels, fetch_wheels_of_release
+from systemd.wheels import fetch_wheels
 from upgrade.releases import RELEASES
 
 from pyswarm.common.compatibility.previous_release import releases_after
@@ -106,7 +106,7 @@ def fetch_all_wheels() -> None:
     for python_version in PYTHON_VERSIONS:
         fetch_wheels(WHEELS, python_version)
         for release in (OLDER, *BETWEEN):
-            fetch_wheels_of_release(WHEELS, python_version, release.directory)
+            fetch_wheels(WHEELS, python_version, release.directory)
     # pipx installs these for itself.
     run(sys.executable, "-m", "pip", "download", "-q", "--dest", str(WHEELS), "pip", "wheel")
 
