@@ -147,6 +147,8 @@ def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: 
     The newest task always stays, because it represents its slot if the restart policy does not replace it. A task
     that completed in a job's current run stays too. So do the restarts that the restart policy still has to count.
     """
+    if len(kept) < 2:
+        return ()  # Most slots have no history, and each change of a task comes here.
     ordered = sorted(kept, key=lambda t: (t.created_at, t.id))
     if PROJECT_LABEL in service.spec.labels:
         history_limit = min(history_limit, _count_with_recent_images(ordered))
