@@ -222,6 +222,11 @@ class VersionWalk:
         self.violations += new
         self.log += [f"!!! {text}" for text in new]
 
+    def _check_end(self, result: Result) -> None:
+        """Checks that a command for a sound version has ended by itself, even if the hosts lack room."""
+        if result.is_ok is None:
+            self._fail("rule 3: the command has not ended")
+
     def _accept(self, release: Release) -> None:
         """Takes the present state for the last good state."""
         pictures = {name: self._camera.take(name) for name in SERVERS}
@@ -326,6 +331,8 @@ class VersionWalk:
         entry = self._history()[-1]
         must_succeed = waits and is_sound and had_room and self._has_room()
         is_ok = result.is_ok if waits else None
+        if is_sound:
+            self._check_end(result)
         self._fail(*rules.exit_code(is_ok, must_succeed=must_succeed, has_failed=has_failed, state=entry["State"]))
         lines = [line for line in self.clients.get("/pyswarm/timeline") if line["Kind"] == "failed-update"]
         if has_failed and not any(datetime.fromisoformat(line["Time"]) >= began_at for line in lines):
@@ -354,6 +361,7 @@ class VersionWalk:
         """Checks that a command has succeeded, and that the history calls its deployment healthy."""
         self._world.wait(_SETTLE_S)
         state = self._history()[-1]["State"]
+        self._check_end(result)
         if self._has_room():
             self._fail(*rules.exit_code(result.is_ok, must_succeed=True, has_failed=False, state=state))
             if state != "healthy":
@@ -513,7 +521,8 @@ class VersionWalk:
         if self._pending is None and rules.awaits_promotion(self._service()):
             self._is_over = True
             self._fail("rule 1: a restart or rotation waits for a promotion")
-        if result.is_ok is None or (self._has_room() and not result.is_ok):
+        self._check_end(result)
+        if self._has_room() and not result.is_ok:
             self._fail("rule 3: a restart or rotation has not succeeded")
 
     # --- faults ---
