@@ -507,16 +507,25 @@ class VersionWalk:
     def restart(self) -> None:
         tasks = self._camera.take(WEB).tasks
         if self.clients.way == PROJECT and self._rng.random() < 0.5:
-            self._renew(tasks, self.clients.run("compose", "-p", "app", "restart", "web"))
+            self._renew(tasks, self.clients.run("compose", "-p", "app", "restart", "web"), waits=True)
         else:
             count = self._service()["Spec"]["TaskTemplate"]["ForceUpdate"]
             self._renew(tasks, self.clients.update(f"/services/{WEB}", {"TaskTemplate/ForceUpdate": count + 1}))
 
-    def _renew(self, tasks: list[Task], result: Result) -> None:
-        """Checks that a rotation or restart replaces these tasks without a promotion."""
+    def _renew(self, tasks: list[Task], result: Result, *, waits: bool = False) -> None:
+        """Checks that a rotation or restart replaces these tasks without a promotion. ``waits`` says whether the
+        client has waited for the new tasks.
+        """
         self._former = None
         self._world.wait(_SETTLE_S)
-        if left := {task.id for task in tasks} & {task.id for task in self._camera.take(WEB).tasks}:
+        running = {task.id for task in self._camera.take(WEB).tasks}
+        left = {task.id for task in tasks} & running
+        if left and len(running) > self._replicas()[1]:
+            # A replica that a new limit per node has left running keeps its task while no host is free.
+            self._is_over = True
+            if (waits and result.is_ok) or self.clients.get("/pyswarm/status")["Healthy"]:
+                self._fail("rule 3: a restart or rotation finds no host, but the client or the status hides that")
+        elif left:
             self._fail(f"rule 1: {len(left)} of {len(tasks)} replicas were not replaced")
         if self._pending is None and rules.awaits_promotion(self._service()):
             self._is_over = True
