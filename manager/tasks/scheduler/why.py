@@ -1,6 +1,6 @@
 """Explains why a task waits: which nodes were ruled out for what reason, and what would help. Pure."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -47,7 +47,7 @@ from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.group_nodes import name_for, why_incomplete, why_no_node
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import is_waiting
+from pyswarm.manager.tasks.scheduler.plan import causes_of_tied_task, is_waiting
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements, host_ports
 from pyswarm.manager.tasks.scheduler.snapshot import SchedulerSnapshot
 
@@ -83,11 +83,11 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
         loads = [load for load in loads if load.node.id == task.node_id]
     elif (port_host := snapshot.groups.port_host(task)) is not None:
         loads = [load for load in loads if load.node.id == port_host.id]
-    found = _ruled_out(NodeFilters(snapshot.requirements_of(task, nodes), snapshot.policy), loads)
+    requirements = snapshot.requirements_of(task, nodes)
+    found = _ruled_out(NodeFilters(requirements, snapshot.policy), loads)
     if found is None:
         return _diagnosis(task, _SOON)
-    causes = [condition.explain(len(rejected)) for condition, rejected in found.items()]
-    text = snapshot.data_reason(task) or no_suitable_node(causes)
+    text = _summary(found, causes_of_tied_task(task, requirements, snapshot))
     advice = snapshot.volumes.advice(task, snapshot.cluster.find)
     rejections = []
     for condition, rejected in found.items():
@@ -96,6 +96,19 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
             rejection = replace(rejection, hint=rejection.hint + advice)
         rejections.append(rejection)
     return replace(_diagnosis(task, text), rejections=tuple(rejections))
+
+
+def _summary(found: Mapping[Filter, Sequence[NodeLoad]], of_tied_task: Sequence[str]) -> str:
+    """Returns in one line why no node takes a task. ``found`` has the nodes that each filter rules out.
+    ``of_tied_task`` says what ties the task to a node and what rules that node out, if that is the cause.
+    """
+    if len(of_tied_task) == 1:
+        return of_tied_task[0]
+    text = no_suitable_node(of_tied_task or [condition.explain(len(loads)) for condition, loads in found.items()])
+    lacking = [
+        load for condition, loads in found.items() if isinstance(condition, PlatformFilter) for load in loads
+    ]
+    return f"{text}: the image lacks the platform {_platforms(lacking)}" if lacking else text
 
 
 def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
@@ -289,9 +302,16 @@ def _constraint_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Sch
     return f"'{worst.text}' keeps out {count(failing[worst])}; existing values of {worst.key}: {known}"
 
 
-def _platform_hint(_: Filter, __: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
-    platforms = (load.node.description.platform for load in snapshot.cluster.loads.values())
-    return f"existing platforms: {_list(sorted({f'{p.os}/{p.architecture}' for p in platforms}))}"
+def _platform_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
+    platforms = condition.requirements.platform.platforms
+    of_image = _list(sorted({"/".join(filter(None, (p.os, p.architecture))) for p in platforms}))
+    other_node = f"a node for {of_image}" if of_image else "a node of its platform"
+    return f"use an image for {_platforms(nodes)}, or {other_node}"
+
+
+def _platforms(nodes: Iterable[NodeLoad]) -> str:
+    platforms = (load.node.description.platform for load in nodes)
+    return _list(sorted({f"{p.os}/{p.architecture}" if p.architecture else "unknown" for p in platforms}))
 
 
 def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:

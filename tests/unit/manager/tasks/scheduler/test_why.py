@@ -119,7 +119,7 @@ def test_why_proposes_to_free_only_what_a_node_has() -> None:
         (
             task(placement=Placement(platforms=(Platform(os="windows", architecture="amd64"),))),
             "platform",
-            "existing platforms: linux/x86_64",
+            "use an image for linux/x86_64, or a node for windows/amd64",
         ),
         (
             task(resources=needing(nano_cpus=4_000_000_000)),
@@ -195,6 +195,27 @@ def test_why_names_the_node_with_the_data_of_a_volume() -> None:
     why = why_task(task(), snapshot)
     assert why.text == "the data of volume db (slot 3) is on h3, which is down"
     assert {r.filter: r.hint for r in why.rejections}["volumes"] == "the data is on h3 (down)"
+
+
+def test_the_place_of_a_volume_does_not_hide_what_rules_its_node_out() -> None:
+    class Data(VolumeIndex):
+        def nodes_for(self, task: Task) -> frozenset[str] | None:
+            return frozenset({"id-h2"})
+
+        def reason(self, task: Task, find: object, fitting: object = ()) -> str:
+            return "its data is on h2"
+
+    nodes = [node(name, platform=Platform(os="linux", architecture="x86_64")) for name in ("h1", "h2")]
+    snapshot = SchedulerSnapshot(ClusterLoad(nodes), volumes=Data())
+    for_arm = task(placement=Placement(platforms=(Platform(os="linux", architecture="arm64"),)))
+    assert why_task(for_arm, snapshot).text == (
+        "no suitable node (unsupported platform on 2 nodes): the image lacks the platform linux/x86_64"
+    )
+    too_large = task(resources=needing(nano_cpus=4_000_000_000))
+    assert (
+        why_task(too_large, snapshot).text
+        == "no suitable node (its data is on h2; insufficient resources on 1 node)"
+    )
 
 
 def test_why_names_what_a_task_needs_before_it_can_be_placed() -> None:
