@@ -229,6 +229,11 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
                 raise
             remedy = f"'{name}' is for one host: to run it on another, name that with 'pyswarm -H URL'"
             raise NoDaemon(with_advice(exc, remedy)) from exc
+        except UnicodeEncodeError as exc:
+            if exc.encoding != "utf-8":
+                raise
+            # The arguments are not checked beforehand, because the name of a local file may have any bytes.
+            raise CliError("a name or value is not UTF-8: check the arguments") from exc
         except CliError as exc:
             from pyswarm.cli.api.rights import reword_error
 

@@ -58,7 +58,7 @@ def crash_entry(tx: Transaction, timeline: Timeline, task: Task) -> TimelineEntr
     """Returns the entry that counts a task's crash: a new entry, or the entry of the earlier crashes."""
     status, node = task.status, tx.view.nodes.display_name(task.node_id)
     is_interrupted = was_cut_short(task)
-    reason = (node,) if is_interrupted else (str(_exit_code(status)), *sorted(status.causes))
+    reason = (task.node_id,) if is_interrupted else (str(_exit_code(status)), *sorted(status.causes))
     key = "/".join((task.service_id, *reason))
     entry = TimelineEntry(
         id=task.id,
@@ -120,12 +120,14 @@ def _exit_code(status: TaskStatus) -> int | None:
 
 def _crash_text(task: Task) -> str:
     status, exit_code = task.status, _exit_code(task.status)
-    if exit_code is None:
+    # A task whose container is gone, as on a reinstalled host, has failed without an exit code.
+    is_lost = status.state is TaskState.FAILED and exit_code == 0 and _CAUSE_WORDS.keys().isdisjoint(status.causes)
+    if exit_code is None or is_lost:
         error = without_task_prefix(status.err or status.message)
         # An engine's error begins with the layers that have passed it on, and ends with the reason.
         if len(error) > _MAX_ERROR_CHARS:
             error = f"... {error[-_MAX_ERROR_CHARS:].split(' ', 1)[-1]}"
-        return f"Could not start: {one_line(error, MAX_TEXT_CHARS)}"
+        return f"{'Failed' if is_lost else 'Could not start'}: {one_line(error, MAX_TEXT_CHARS)}"
     if status.state is TaskState.COMPLETE:
         return "Exited with code 0"
     text = f"{'Crashed' if task.job_iteration is None else 'Failed'} with exit code {exit_code}"

@@ -171,10 +171,27 @@ def test_the_command_for_a_log_suits_a_terminal_and_goes_with_its_node(world: Wo
     assert lines(world, "web")[1]["Event"] == "Crashed with exit code 2 (on h1)"
 
 
+def test_a_task_whose_container_is_gone_has_no_exit_code(world: World) -> None:
+    create(world, "web")
+    (task,) = world.store.view.tasks.values()
+    status = replace(
+        task.status, state=TaskState.FAILED, err="No such container", container_status=ContainerStatus()
+    )
+    world.run(world.store.update(lambda tx: tx.update(replace(task, status=status))))
+    assert texts(world, kind="crash") == ["Failed: No such container (on h1)"]
+
+
 def test_a_failed_command_of_compose_run_adds_nothing(world: World) -> None:
     create(world, "app_web-run-1", f"--label={ONE_OFF_LABEL}=web", "--restart-condition=none")
     end(world, "app_web-run-1", 1)
     assert texts(world) == []
+
+
+@pytest.mark.parametrize("command", ["timeline", "stack history", "service ps"])
+def test_a_name_that_is_not_utf8_is_refused(world: World, command: str) -> None:
+    outcome = world.pyswarm(*command.split(), b"\xff".decode(errors="surrogateescape"))
+    assert not outcome.is_ok
+    assert "is not UTF-8" in outcome.output
 
 
 def test_a_failed_update_is_told(world: World) -> None:
