@@ -18,9 +18,14 @@ def display_name(volume: Volume, project: str = "") -> str:
     return volume["Pyswarm"].get("DisplayName", "").removeprefix(f"{project}_") or volume["Name"]
 
 
+def host_ref(volume: Volume) -> str:
+    """Returns a listed volume's node as commands name it: by its hostname, or its ID if it shares the hostname."""
+    return str(volume["Pyswarm"].get("NodeRef") or volume["Pyswarm"]["Hostname"])
+
+
 def volume_ref(volume: Volume) -> str:
     """Returns a listed volume as commands name it: ``HOST/NAME``."""
-    return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
+    return on_host(host_ref(volume), volume["Name"])
 
 
 def largest_first(volumes: Iterable[Volume]) -> list[Volume]:

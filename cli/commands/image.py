@@ -14,6 +14,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.shared.display import Display
+from pyswarm.cli.shared.node_refs import node_ref
 from pyswarm.cli.shared.output import (
     Row,
     emit,
@@ -93,7 +94,7 @@ def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list
     one row, which names their nodes. A long list of nodes is shortened unless ``no_trunc`` is set.
     """
     rows: dict[tuple[str, str, str], Row] = {}
-    hostnames: dict[tuple[str, str, str], set[str]] = {}
+    hostnames: dict[tuple[str, str, str], dict[str, str]] = {}
     for image in images:
         extras = image["Pyswarm"]
         for repository, tag, digest in _names(image):
@@ -111,9 +112,9 @@ def rows_of(images: list[Any], now: datetime, *, no_trunc: bool = False) -> list
                     "Size": human_size(image["Size"]),
                 },
             )
-            hostnames.setdefault(key, set()).add(extras["Hostname"])
+            hostnames.setdefault(key, {})[extras["NodeID"]] = extras["Hostname"]
     for key, row in rows.items():
-        hosts = sorted(hostnames[key], key=natural)
+        hosts = sorted(hostnames[key].values(), key=natural)
         if not no_trunc and len(hosts) > _MOST_NODES:
             named = hosts[: _MOST_NODES - 1]
             hosts = [*named, f"{len(hosts) - len(named)} more"]
@@ -181,8 +182,9 @@ def push(client: Client, name: str, node: str, quiet: bool) -> None:
     warn(first := next(reports))
     try:
         for pushed in chain([first], reports):
+            hostnames = {arrival["NodeID"]: arrival["Hostname"] for arrival in pushed["Nodes"]}
             for arrival in pushed["Nodes"]:
-                display.set(arrival["Hostname"], arrival_state(arrival))
+                display.set(node_ref(arrival["NodeID"], hostnames, {}), arrival_state(arrival))
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
         return

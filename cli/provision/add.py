@@ -93,10 +93,11 @@ def add(client: Client, destination: str, advertise_addr: str, metrics_token: bo
         with resumable():
             hosts.attempt(host, enter)
             hosts.stop_if_failed("the node is not ready")
+        node_id = host.client.get("/info")["Swarm"]["NodeID"]
     emit(facts.hostname)
     if role == "manager":
         warn(None, plan.manager_count_warnings(client.get("/info")["Swarm"]["Managers"]))
-    print_projects(client, note, facts.hostname)
+    print_projects(client, note, node_id)
     # The node was added in any case.
     with suppress(CliError):
         if client.get("/pyswarm/rebalance"):

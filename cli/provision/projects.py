@@ -22,15 +22,15 @@ _ADVICE = (
 )
 
 
-def print_projects(client: Client, say: Callable[[str], None], hostname: str = "") -> None:
+def print_projects(client: Client, say: Callable[[str], None], node_id: str = "") -> None:
     """Prints the projects that Docker Compose has on the swarm's hosts, each with the ``compose up --move-in``
     command by which the swarm takes it over.
 
-    With ``hostname``, only that host's projects are printed. The hosts have joined already, so a failure is only a
+    With ``node_id``, only that node's projects are printed. The hosts have joined already, so a failure is only a
     warning.
     """
     try:
-        hosts = [host for host in foreign_hosts(client) if hostname in ("", host.hostname)]
+        hosts = [host for host in foreign_hosts(client) if node_id in ("", host.id)]
     except CliError as exc:
         warn(None, [f"cannot look for projects of Docker Compose: {exc}"])
         return

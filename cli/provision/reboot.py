@@ -32,7 +32,7 @@ from pyswarm.cli.shared.signals import signals_as_ctrl_c
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import in_quotes, quoted_command
-from pyswarm.common.text import escaped
+from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.notify import MAX_SILENCE_S
 
 if TYPE_CHECKING:
@@ -94,10 +94,18 @@ def _destinations(refs: Sequence[str], nodes: Sequence[Node]) -> list[str]:
     """Returns the SSH destinations for the command's arguments, without duplicates.
 
     A node's hostname or ID stands for the SSH destination in the node's label, if it has one. Any other argument
-    is passed to ssh as it is.
+    is passed to ssh as it is. Raises CliError for a hostname that several hosts have.
     """
-    known = {ref: ssh_destination(node) for node in nodes for ref in (node["Description"]["Hostname"], node["ID"])}
-    return list(dict.fromkeys(known.get(ref) or ref for ref in refs))
+    destinations = []
+    for ref in refs:
+        named = [node for node in nodes if ref in (node["Description"]["Hostname"], node["ID"])]
+        # A host that has joined again leaves a node that is down.
+        named = [node for node in named if node["Status"]["State"] != "down"] or named
+        if len(named) > 1:
+            ids = abridged([node["ID"] for node in named])
+            raise CliError(f"several nodes are called {ref}: name one by its ID ({ids})")
+        destinations.append((ssh_destination(named[0]) if named else "") or ref)
+    return list(dict.fromkeys(destinations))
 
 
 def _reboot_all(

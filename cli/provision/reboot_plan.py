@@ -126,12 +126,12 @@ def why_quorum_forbids(node_id: str, nodes: Sequence[Node], accepted_ids: Collec
 
 
 def standby_of(volume: Volume) -> str:
-    """Returns the name of the host that has the volume's standby. Returns "" if there is no standby, or its copy
-    is not complete.
+    """Returns the hostname or ID of the node that has the volume's standby. Returns "" if there is no standby, or
+    its copy is not complete.
     """
     standby = volume["Pyswarm"].get("Standby", {})
     is_complete = standby["State"] == "current" if standby.get("State") else standby.get("Age") is not None
-    return standby.get("Hostname", "") if is_complete else ""
+    return str(standby.get("NodeRef") or standby.get("Hostname", "")) if is_complete else ""
 
 
 def should_move(volume: Volume) -> bool:

@@ -99,6 +99,8 @@ class StandbyStatus(Object, frozen=True):
 
     is_wanted: bool = False
     hostname: str = ""
+    #: What commands call the node if its hostname also means another node; otherwise empty.
+    node_ref: str = ""
     #: None until the first copy is complete, and for a synchronous standby.
     age_s: int | None = None
     epoch: int = 0

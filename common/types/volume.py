@@ -371,6 +371,8 @@ class VolumeInfo(Object, frozen=True):
 
     node_id: str = ""
     hostname: str = ""
+    #: What commands call the node if its hostname also means another node; otherwise empty.
+    node_ref: str = ""
     name: str = ""
     driver: str = ""
     mountpoint: str = ""

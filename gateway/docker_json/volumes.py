@@ -47,7 +47,7 @@ def _all_fields(obj: Object) -> dict[str, Any]:
 
 
 def _name(volume: VolumeInfo, own_node_id: str) -> str:
-    return volume.name if volume.node_id == own_node_id else f"{volume.hostname}/{volume.name}"
+    return volume.name if volume.node_id == own_node_id else f"{volume.node_ref or volume.hostname}/{volume.name}"
 
 
 def volume_json(volume: VolumeInfo, own_node_id: str = "") -> dict[str, Any]:
@@ -80,6 +80,8 @@ def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
             for claim in volume.claims
         ],
     }
+    if volume.node_ref:
+        view["NodeRef"] = volume.node_ref
     if volume.state is not None:
         view["State"] = volume.state.value
     if volume.set_aside is not None:
@@ -113,5 +115,6 @@ def _cluster_details(volume: VolumeInfo) -> dict[str, Any]:
     if volume.usage is not None:
         view["Usage"] = msgspec.to_builtins(volume.usage)
     if stored is not None and stored.uid:
+        view["UID"] = stored.uid
         view["Settings"] = msgspec.to_builtins(stored.settings)
     return view

@@ -44,6 +44,7 @@ def _shown(copies: list[Backup], hostnames: dict[str, str], now_s: float) -> dic
         "ID": backup.original_id,
         "Volume": backup.spec.name,
         "Hostname": backup.spec.hostname,
+        "VolumeUID": repository.volume_id,
         "Labels": backup.spec.labels,
         # A date from the future would keep an old backup first in the list.
         "CreatedAt": backup.started_at if backup.started_at.timestamp() <= now_s else backup.made_at,

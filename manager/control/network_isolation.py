@@ -97,7 +97,7 @@ class NetworkIsolationControl(ControlHandlers):
             warnings.append(
                 f"the list lacks the packets of containers on {abridged(silent)}, which did not answer"
             )
-        records = {nodes[node_id].display_name: reply for node_id, reply in answers.replies.items()}
+        records = {view.nodes.ref_of(node_id): reply for node_id, reply in answers.replies.items()}
         warnings += _overflows(records)
         refusals = merged(
             networks, [r for reply in answers.replies.values() for r in reply], user, self._clock.now()

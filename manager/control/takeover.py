@@ -78,7 +78,7 @@ class TakeoverControl(ControlHandlers):
             return FoundData({}, paths)
         existing = await ask_for_volumes(view, self._queries, VolumeQuery())
         for node in nodes:
-            if node.display_name in existing.silent:
+            if node.id in existing.silent_ids:
                 raise FailedPrecondition(f"{node.display_name} does not say which volumes it has: try again")
         return FoundData(existing.listed, paths)
 

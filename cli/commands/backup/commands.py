@@ -4,7 +4,7 @@ restore``.
 
 import re
 import sys
-from contextlib import nullcontext, redirect_stdout
+from contextlib import nullcontext, redirect_stdout, suppress
 from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
@@ -17,7 +17,7 @@ from pyswarm.cli.commands.backup.single_file import unwrapping
 from pyswarm.cli.deploy.storage import transfer
 from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.parsing.spellings import DURATION_TEXT
-from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.shared.input_files import is_visible
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_time
@@ -186,7 +186,10 @@ def _warn_if_foreign(client: Client, backup_id: str, name: str) -> None:
 @may_be_stale
 def ls(client: Client, ref: str, form: str | None, quiet: bool) -> None:
     """List the backups of all volumes or of one, the latest first."""
-    found = [b for b in client.get("/pyswarm/backups") if ref in ("", b["Volume"], _volume_of(b))]
+    backups = client.get("/pyswarm/backups")
+    found = [backup for backup in backups if ref in ("", backup["Volume"], _volume_of(backup))]
+    if not found and (uids := _volume_uids(client, ref)):
+        found = [backup for backup in backups if backup.get("VolumeUID") in uids]
     found.sort(key=lambda backup: parse_time(backup["CreatedAt"]), reverse=True)
     if quiet:
         emit_lines([backup["ID"] for backup in found])
@@ -195,6 +198,18 @@ def ls(client: Client, ref: str, form: str | None, quiet: bool) -> None:
     rows = [_row(backup, now) for backup in found]
     is_all_good = all(row["State"] == "good" for row in rows)
     list_rows(rows, _COLUMNS, form, _DEFAULT if is_all_good else (*_DEFAULT, "State"))
+
+
+def _volume_uids(client: Client, ref: str) -> set[str]:
+    """Returns the UID of the volume that ``NODE/VOLUME`` names, if the swarm lists that volume. The node may be
+    given by its ID, which tells hosts with one hostname apart, and which backups do not have.
+    """
+    node, name = split_ref(ref)
+    if node:
+        with suppress(DaemonError):
+            volumes = client.get("/pyswarm/volumes", node=node, name=name)["Volumes"]
+            return {str(uid) for volume in volumes if (uid := volume["Pyswarm"].get("UID"))}
+    return set()
 
 
 def _row(backup: Any, now: datetime) -> Row:

@@ -16,6 +16,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.support.failure_records import readable_records
 from pyswarm.cli.commands.support.state import SwarmAnswers, in_parallel
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.node_refs import node_ref
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.host_report import (
     DENIED_FILE,
@@ -77,15 +78,21 @@ def through_swarm(
     """Yields the logs and check results of the daemon's own host and of the nodes that ``refs`` name, or of all
     nodes if ``refs`` is empty. They are fetched through the swarm's API; those of a daemon on this host are
     collected directly if that fails. Hosts whose names are in ``known`` are skipped, as they were collected
-    already.
+    already, unless several nodes have that name. The reports of such nodes are named by their IDs.
     """
     info = state.answers.get("info", {})
     own_id = info.get("Swarm", {}).get("NodeID", "")
     chosen = _chosen(state.answers["nodes"], refs) if "nodes" in state.answers else []
     others = [node for node in chosen if node["ID"] != own_id]
+    hostnames = {node["ID"]: _hostname(node) for node in state.answers.get("nodes", ())}
+
+    def name_of(node_id: str) -> str:
+        return node_ref(node_id, hostnames, {})
+
+    own_name = name_of(own_id) if own_id in hostnames else info.get("Name", str(host))
 
     def report(client: Client, node: Node | None) -> HostReport:
-        hostname = _hostname(node) if node else info.get("Name", str(host))
+        hostname = name_of(node["ID"]) if node else own_name
         if node and "nodes" in state.stale:
             return HostReport(hostname, {}, "the swarm has no leader, which alone reaches other hosts")
         try:
@@ -94,8 +101,8 @@ def through_swarm(
             return HostReport(hostname, {}, str(exc))
         return _parsed(text, hostname if node else "")
 
-    own = [] if info.get("Name") in known else [None]
-    return in_parallel(host, report, [*own, *(node for node in others if _hostname(node) not in known)])
+    own = [] if own_name in known else [None]
+    return in_parallel(host, report, [*own, *(node for node in others if name_of(node["ID"]) not in known)])
 
 
 def _own_report(client: Client, state: SwarmAnswers) -> str:

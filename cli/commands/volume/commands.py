@@ -16,6 +16,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.volume_names import host_ref, volume_ref
 from pyswarm.cli.commands.volume.undelete import list_deleted
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.parsing.spellings import BOOLEAN_TEXT, DURATION_TEXT
@@ -27,7 +28,7 @@ from pyswarm.cli.shared.units import ago, go_duration, human_bytes, parse_time
 from pyswarm.cli.specs.backups import writable_paths
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, normalized
-from pyswarm.common.volumes.names import on_host, split_ref
+from pyswarm.common.volumes.names import split_ref
 from pyswarm.common.volumes.removal_messages import name_taken_by_other
 from pyswarm.common.volumes.settings import SETTINGS
 
@@ -155,11 +156,11 @@ def ls(client: Client, filters: tuple[str, ...], deleted: bool, form: str | None
     found.sort(key=lambda v: (natural(v["Pyswarm"]["Hostname"]), natural(v["Name"])))
     if quiet:
         for volume in found:
-            emit(on_host(volume["Pyswarm"]["Hostname"], volume["Name"]))
+            emit(volume_ref(volume))
         return
     warn({"Warnings": [problem for v in found if (problem := v["Pyswarm"].get("Usage", {}).get("Problem"))]})
     taken = [v for v in found if v["Pyswarm"].get("NameTaken")]
-    warn(None, [name_taken_by_other(v["Name"], v["Pyswarm"]["Hostname"]) for v in taken])
+    warn(None, [name_taken_by_other(v["Name"], host_ref(v)) for v in taken])
     warn({"Warnings": [text for v in found for text in v["Pyswarm"].get("Standby", {}).get("Warnings", ())]})
     rows: list[Row] = [
         {

@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of, listed
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.composefile.cluster.secrets_configs import GENERATE_KEY, is_generated
 from pyswarm.cli.composefile.convert.stack import FileObject
 from pyswarm.cli.composefile.project.model import Project
@@ -28,7 +29,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.recorded_paths import is_within, normalized
 from pyswarm.common.system import strict_path
 from pyswarm.common.text import escaped
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import is_path
 
 _PLACEHOLDER = "{password}"
 _PASSWORD_BYTES = 16
@@ -194,7 +195,7 @@ def _path_left(client: Client, project: Project) -> str:
     for volume in client.get("/pyswarm/volumes")["Volumes"]:
         name, about = volume["Name"], volume["Pyswarm"]
         if is_path(name) and not about["Claims"] and any(is_within(source, name) for source in sources):
-            return on_host(about["Hostname"], name)
+            return volume_ref(volume)
     return ""
 
 

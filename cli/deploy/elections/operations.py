@@ -39,10 +39,13 @@ class _OperationCheck(ResendCheck):
         """Returns an operation of one of these kinds, such as ``restore``, that has begun on the checked request's
         volume since the request was sent; None if there is none.
         """
-        hostname, name = split_ref(self._name)
+        host, name = split_ref(self._name)
+        hostnames = (
+            {node["ID"]: node["Description"]["Hostname"] for node in self._client.get("/nodes")} if host else {}
+        )
         for operation in self._begun_since(*kinds):
             its_hostname, its_name = split_ref(operation["Name"])
-            if its_name == name and hostname in ("", its_hostname):
+            if its_name == name and hostnames.get(host, host) in ("", its_hostname):
                 return operation
         return None
 
@@ -98,10 +101,17 @@ class ArchiveUpload(_OperationCheck):
         )
 
     def _node_of(self, operation: Any) -> str:
-        for volume in self._client.get("/pyswarm/volumes")["Volumes"]:
-            if on_host(volume["Pyswarm"]["Hostname"], volume["Name"]) == operation["Name"]:
-                return str(volume["Pyswarm"]["NodeID"])
-        return ""
+        """Returns the ID of the node whose volume the operation changes, or "". An operation names only a
+        hostname, so among the nodes of that name the request's own node counts, or else one with a claim.
+        """
+        named = [
+            volume["Pyswarm"]
+            for volume in self._client.get("/pyswarm/volumes")["Volumes"]
+            if on_host(volume["Pyswarm"]["Hostname"], volume["Name"]) == operation["Name"]
+        ]
+        host = split_ref(self._name)[0]
+        named.sort(key=lambda about: (about["NodeID"] != host, not about.get("Claims")))
+        return str(named[0]["NodeID"]) if named else ""
 
 
 class VolumeUpdate(_OperationCheck):

@@ -49,10 +49,11 @@ class KeptSettings(msgspec.Struct, frozen=True):
 
 
 def find_kept_settings(
-    project: Project, containers: Sequence[ServiceContainer], hostname: str, earlier: KeptSettings | None = None
+    project: Project, containers: Sequence[ServiceContainer], constraint: str, earlier: KeptSettings | None = None
 ) -> KeptSettings:
     """Returns the settings that the services need in order to behave like Docker Compose's ``containers`` on the
-    host ``hostname``, and that the Compose files lack. ``earlier`` are the settings of an interrupted move.
+    host that ``constraint`` selects, and that the Compose files lack. ``earlier`` are the settings of an
+    interrupted move.
     """
     proxies = {}
     default_proxies: dict[str, str] = {}
@@ -65,7 +66,7 @@ def find_kept_settings(
         old_name = f"{project.name}_{key}".lower()
         if not service.get("image") and _is_built_as(old_name, key, containers):
             images[key] = old_name
-    constraints = dict.fromkeys(_needing_constraint(project, containers), f"node.hostname=={hostname}")
+    constraints = dict.fromkeys(_needing_constraint(project, containers), constraint)
     addresses = find_port_addresses(project, containers, None if earlier is None else earlier.port_addresses)
     return KeptSettings(proxies if default_proxies else {}, default_proxies, images, constraints, addresses)
 

@@ -239,7 +239,13 @@ class Planner:
         if moved_in.paths:
             volumes = self._volumes or complete_volumes(client)
             self._live_copies = live_copies(
-                project.name, moved_in.paths, translation.storage, specs, volumes, self._recordings
+                project.name,
+                moved_in.paths,
+                translation.storage,
+                specs,
+                volumes,
+                self._recordings,
+                client.listed("nodes"),
             )
         self._sent_paths = [translation.storage.paths.absolute(path) for path in choices.sent_paths]
 
@@ -252,9 +258,9 @@ class Planner:
             self._client, stack, self._files, self._requests.keys() & before.services.keys()
         )
         edits = [self._editor.plan(directory) for directory in self._directories]
-        hostnames = [node["Description"]["Hostname"] for node in before.nodes.values()]
+        node_names = [*before.nodes, *(node["Description"]["Hostname"] for node in before.nodes.values())]
         live_edits = plan_live_edits(
-            self._client, self._live_copies, self._sent_paths, hostnames, self._choices.command
+            self._client, self._live_copies, self._sent_paths, node_names, self._choices.command
         )
         services = self._service_changes(before, networks, contents, edits)
         self._require_no_bypass(services, before)

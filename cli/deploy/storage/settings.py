@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.deploy.stack.leader_check import StackPart
 from pyswarm.cli.shared.errors import CliError, DaemonError
@@ -62,7 +63,7 @@ class VolumeChange(NamedTuple):
     def __str__(self) -> str:
         settings = ", ".join(f"{name} {text}" for name, text in self.settings.items())
         note = " (its tasks stop while it is copied)" if self.is_conversion else ""
-        return f"volume {_ref(self.volume)}: {settings}{note}"
+        return f"volume {volume_ref(self.volume)}: {settings}{note}"
 
 
 def volume_changes(client: Client, specs: Iterable[ServiceSpec]) -> tuple[list[VolumeChange], list[str]]:
@@ -86,8 +87,8 @@ def volume_changes(client: Client, specs: Iterable[ServiceSpec]) -> tuple[list[V
                     lacking[name] = text
             if with_options(present, options).size_bytes < present.size_bytes:
                 notices.append(
-                    f"volume {_ref(volume)} has grown to {human_bytes(present.size_bytes)}, and cannot shrink to "
-                    f"its label's {lacking.pop('size')}"
+                    f"volume {volume_ref(volume)} has grown to {human_bytes(present.size_bytes)}, "
+                    f"and cannot shrink to its label's {lacking.pop('size')}"
                 )
             if lacking:
                 changes.append(VolumeChange(source, volume, lacking))
@@ -119,7 +120,7 @@ def update_volumes(client: Client, changes: Iterable[VolumeChange]) -> None:
         try:
             answer = client.post(path, change.settings, node=change.volume["Pyswarm"]["NodeID"])
         except DaemonError as exc:
-            raise CliError(f"failed to update volume {_ref(change.volume)}: {exc}") from exc
+            raise CliError(f"failed to update volume {volume_ref(change.volume)}: {exc}") from exc
         warn(answer)
         if answer["Operation"] is not None:
             follow(client, answer["Operation"])
@@ -158,7 +159,3 @@ def _settings_of(volume: Volume) -> VolumeSettings:
     if (usage := about.get("Usage", {})).get("SizeBytes"):
         return replace(settings, size_bytes=usage["SizeBytes"], file_system=usage["FileSystem"])
     return settings
-
-
-def _ref(volume: Volume) -> str:
-    return f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"

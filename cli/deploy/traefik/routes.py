@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
+from pyswarm.cli.api.volume_names import host_ref
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.traefik.domains import without_traefik
 from pyswarm.cli.deploy.traefik.labels import behind_traefik, container_labels, marked_if_traefik, networks_of
@@ -118,7 +119,7 @@ def _other_host_warnings(client: Client, proxy: str, behind: list[str]) -> Itera
     Traefik, or else of the first service that has data. Traefik sees the containers of only one host.
     """
     places = {
-        claim["ServiceName"]: (volume["Pyswarm"]["Hostname"], volume["Name"])
+        claim["ServiceName"]: (host_ref(volume), volume["Name"])
         for volume in client.get("/pyswarm/volumes")["Volumes"]
         for claim in volume["Pyswarm"]["Claims"]
     }

@@ -224,6 +224,13 @@ class NodeTable(Table[Node]):
         node = self.get(node_id)
         return node_id if node is None else node.display_name
 
+    def id_if_shared(self, node_id: str, hostname: str) -> str:
+        """Returns the ID of a node, which may have been removed, if its hostname also means another node, as for
+        cloned hosts. Returns an empty string if the hostname is enough to tell the node from all others.
+        """
+        ids = {node.id for node in self.named(hostname)} | {*self.volumes.removed_node_ids(hostname)}
+        return node_id if ids - {node_id} else ""
+
     def ref_of(self, node_id: str) -> str:
         """Returns the name by which a suggested command should refer to the node, or its ID if the node was
         removed, or shares its name with another node or with a removed node that still has data.

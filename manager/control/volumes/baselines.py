@@ -104,10 +104,9 @@ def _volume(view: View, ref: str) -> Volume:
     ``uid``, and those of an incomplete restore, do not count. Of several volumes, those in which a service keeps
     data are preferred. Raises an error unless that leaves exactly one, and the caller may write to it.
     """
-    hostname, name = split_ref(ref)
-    named = [
-        record for record in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, record))
-    ]
+    host, name = split_ref(ref)
+    records = callers_view(view).volumes.named(name)
+    named = [record for record in records if host in ("", record.node_id, hostname_of(view, record))]
     found = [
         record for record in named if record.spec.name == name and record.uid and not Dataset(record).is_partial
     ]

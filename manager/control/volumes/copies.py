@@ -227,7 +227,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
     )
     new = rejoined_as(view, hostname_of(view, volume), last_seen_at(view, volume)) if state else None
     if new is not None and new.id in names and name not in names[new.id]:
-        state, hint = "its host has joined again without it", _recovery_hint(view, volume) or hint
+        state, hint = "the new node with its hostname lacks it", _recovery_hint(view, volume) or hint
     elif not others and not has_left:
         return []
     elif not others and new is None:

@@ -6,7 +6,7 @@ transaction that stores the service, and a service that is refused leaves no rec
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -37,8 +37,8 @@ class ExistingVolumes:
 
     #: The volumes that keep data on their nodes, by the volume's name and then by the node's ID.
     listed: Mapping[str, Mapping[str, VolumeInfo]]
-    #: The names of the hosts that have not answered.
-    silent: Sequence[str]
+    #: The IDs of the nodes that have not answered.
+    silent_ids: Collection[str]
 
     def claim(self, tx: Transaction, service: Service, former: Service | None) -> list[str]:
         """Records which of the volumes the new replicas of a service take, and returns warnings. The transaction
@@ -84,9 +84,10 @@ class ExistingVolumes:
     def _silence_warnings(self, view: View, spec: ServiceSpec, names: Sequence[str]) -> Iterator[str]:
         """Yields a warning if some of the volumes are known nowhere, and a host has not answered."""
         unknown = [name for name in names if name not in self.listed and not volumes_named(view, name)]
-        if unknown and self.silent:
+        if unknown and self.silent_ids:
+            silent = sorted(map(view.nodes.display_name, self.silent_ids))
             yield (
-                f"{abridged(self.silent, MAX_SHOWN)} did not answer, and may have a volume "
+                f"{abridged(silent, MAX_SHOWN)} did not answer, and may have a volume "
                 f"{abridged(unknown, MAX_SHOWN)}: {spec.name} starts without that data"
             )
 
@@ -152,7 +153,7 @@ async def ask_for_volumes(view: View, queries: QueryBroker, query: VolumeQuery) 
         for info in infos:
             if "device" not in info.options:
                 listed[info.name][node_id] = info
-    return ExistingVolumes(dict(listed), sorted(map(view.nodes.display_name, answers.failed)))
+    return ExistingVolumes(dict(listed), frozenset(answers.failed))
 
 
 def _sources(spec: ServiceSpec) -> set[str]:

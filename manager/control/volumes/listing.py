@@ -111,6 +111,7 @@ class VolumeControl(ControlHandlers):
         found: list[VolumeInfo] = []
         for node_id, node in nodes.items():
             hostname = node.display_name
+            node_ref = view.nodes.id_if_shared(node_id, hostname)
             if node_id in answers.failed:
                 known = (v for v in view.volumes.values() if v.node_id == node_id)
                 here: Iterable[VolumeInfo] = (_info_from_record(v) for v in known)
@@ -119,7 +120,9 @@ class VolumeControl(ControlHandlers):
             for volume in (v for v in here if name in ("", v.name)):
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
-                shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
+                shown = replace(
+                    volume, node_id=node_id, hostname=hostname, node_ref=node_ref, claims=claims, stored=stored
+                )
                 shown = with_provenance(view, with_state(view, node_id, shown))
                 if stored is not None and Dataset(stored).has_failed_restore:
                     problem = restore_problem(stored, view.nodes.ref_of(node_id))
@@ -215,12 +218,9 @@ def not_found(ref: str, warnings: Sequence[str]) -> NotFound:
 
 def ambiguous(found: Sequence[VolumeInfo]) -> str:
     """Returns the error message for a volume name that is on several nodes."""
-    name, hosts = found[0].name, sorted(volume.hostname for volume in found)
+    name, hosts = found[0].name, sorted(volume.node_ref or volume.hostname for volume in found)
     shown = ", ".join(hosts[:_MAX_SHOWN]) + (", ..." if len(hosts) > _MAX_SHOWN else "")
-    return (
-        f"volume {name} is on {len(hosts)} nodes ({shown}): "
-        f"name one as {on_host(hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID', name)}"
-    )
+    return f"volume {name} is on {len(hosts)} nodes ({shown}): name one as {on_host(hosts[0], name)}"
 
 
 def _record_from_info(stored: Volume | None, info: VolumeInfo) -> Volume:

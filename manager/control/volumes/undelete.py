@@ -144,7 +144,8 @@ class UndeleteControl(ControlHandlers):
 
     async def _require_places(self, wanted: Sequence[_Wanted], asked: UndeleteRequest) -> None:
         """Raises an error unless each volume has a place of its own, which is free or may be replaced now."""
-        places = [item.occupant or on_host(item.entry.hostname, item.entry.name) for item in wanted]
+        ref_of = self._store.view.nodes.ref_of
+        places = [item.occupant or on_host(ref_of(item.entry.node_id), item.entry.name) for item in wanted]
         if twice := [place for place in places if places.count(place) > 1]:
             raise InvalidArgument(f"several of these volumes would become {twice[0]}: name only one of them")
         taken = [item for item in wanted if item.occupant]

@@ -144,18 +144,20 @@ async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | No
     node_ref, path = split_ref(ref)
     if not node_ref or not is_path(path):
         return None
-    for node in view.nodes.values():
-        if not refers_to(node_ref, node.id, node.description.hostname) or node.status.is_away:
-            continue
-        for copy in paths_in_place(view, node.id):
-            if copy.source.spec.name != path or copy.volume.id not in callers_view(view).volumes:
-                continue
-            require_own_path(require_caller(view, ORIGIN.get()), node.id, path, view)
-            reported = as_reported(copy, (await inspect_paths(queries, node.id, [path]))[path])
-            if reported is None or (reported.is_empty and reported.absent_disk):
-                raise FailedPrecondition(f"{excerpt(ref)} is empty or missing: mount its disk, or put it back")
-            return copy.source
-    return None
+    named = [node for node in view.nodes.values() if refers_to(node_ref, node.id, node.description.hostname)]
+    left = (copy for node in named if not node.status.is_away for copy in paths_in_place(view, node.id))
+    visible = callers_view(view).volumes
+    copies = [copy for copy in left if copy.source.spec.name == path and copy.volume.id in visible]
+    if not copies:
+        return None
+    node_id = copies[0].source.node_id
+    if any(copy.source.node_id != node_id for copy in copies):
+        raise InvalidArgument(f"several nodes are called {excerpt(node_ref)}: name one by its ID")
+    require_own_path(require_caller(view, ORIGIN.get()), node_id, path, view)
+    reported = as_reported(copies[0], (await inspect_paths(queries, node_id, [path]))[path])
+    if reported is None or (reported.is_empty and reported.absent_disk):
+        raise FailedPrecondition(f"{excerpt(ref)} is empty or missing: mount its disk, or put it back")
+    return copies[0].source
 
 
 def _node_of(view: View, refs: Sequence[str]) -> Node:

@@ -267,9 +267,12 @@ def nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
         return ()
     if (node := view.nodes.get(problem.subject_id)) is not None and problem.kind in ("node", "network"):
         return (node.id,)
-    if problem.aspect == "standby" and (volume := view.volumes.get(problem.subject_id)):
+    volume = view.volumes.get(problem.subject_id)
+    if problem.aspect == "standby" and volume is not None:
         return tuple(filter(None, (volume.node_id, volume.replication.standby_node_id or standby_id(volume))))
-    return tuple(node.id for node in view.nodes.named(problem.name.partition("/")[0].removesuffix(":")))
+    named = tuple(node.id for node in view.nodes.named(problem.name.partition("/")[0].removesuffix(":")))
+    # Several nodes may have the hostname with which the problem's name begins.
+    return (volume.node_id,) if volume is not None and volume.node_id in named else named
 
 
 def _alert(key: str, problem: Problem, earlier: Alert | None, view: View) -> Alert:

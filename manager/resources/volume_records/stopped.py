@@ -69,8 +69,10 @@ def later_host_advice(view: View, volume: Volume, hostname: str) -> str:
     """
     ref = volume_ref(view, volume)
     readable = newest_copy(view, volume)
-    if later := next((node for node in view.nodes.named(hostname) if not node.status.is_away), None):
-        adopt = quoted_command("pyswarm volume adopt", on_host(view.nodes.ref_of(later.id), volume.spec.name))
+    named = [node for node in view.nodes.named(hostname) if node.id != volume.node_id and not node.status.is_away]
+    if named:
+        later = view.nodes.ref_of(named[0].id) if len(named) == 1 else "NODE_ID"
+        adopt = quoted_command("pyswarm volume adopt", on_host(later, volume.spec.name))
         ways = [f"continue with that data by {adopt}"]
     elif readable is not None and readable.backup is not None and readable.backup.spec.hostname == hostname:
         restore = quoted_command("pyswarm volume restore --replace", readable.backup.original_id, ref)

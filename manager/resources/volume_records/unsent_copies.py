@@ -9,7 +9,7 @@ from pyswarm.common.types import Volume, VolumeInfo, VolumeSpec
 from pyswarm.common.types.copies import SetAside, SetAsideReason
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.common.volumes.names import is_path, split_ref
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.dataset import Dataset
@@ -100,8 +100,9 @@ def _with_volume(view: View, source: Volume, mark: SetAside) -> Iterator[UnsentC
     """
     named = volumes_named(view, mark.name)
     volumes = [volume for volume in named if is_copy_of(mark, volume)] or named
-    ref = on_host(view.nodes.display_name(source.node_id), source.spec.name)
-    volumes = [volume for volume in volumes if volume.replication.unsent == ref] or volumes
+    volumes = [
+        volume for volume in volumes if _last_unsent_name(view, volume, source) == source.spec.name
+    ] or volumes
     if not volumes or volumes[0].settings.is_cache:
         return
     if not mark.operation_id and _has_later_failover(view, volumes[0], source):
@@ -109,10 +110,17 @@ def _with_volume(view: View, source: Volume, mark: SetAside) -> Iterator[UnsentC
     yield UnsentCopy(volumes[0], source, mark)._replace(is_guess=len(volumes) > 1)
 
 
+def _last_unsent_name(view: View, volume: Volume, source: Volume) -> str:
+    """Returns the name of the copy that the volume's last failover has left, if that copy is on the node of
+    ``source``, and otherwise an empty string. The record has the node's ID if the hostname was shared.
+    """
+    host, name = split_ref(volume.replication.unsent)
+    return name if host in (source.node_id, view.nodes.display_name(source.node_id)) else ""
+
+
 def _has_later_failover(view: View, volume: Volume, source: Volume) -> bool:
     """Returns whether a later failover of the volume is known to have left another copy beside ``source``."""
-    hostname, name = split_ref(volume.replication.unsent)
-    if hostname == view.nodes.display_name(source.node_id) and name != source.spec.name:
+    if _last_unsent_name(view, volume, source) not in ("", source.spec.name):
         return True
     # The data of a later failover may still have the volume's own name. A path's copy can also stem from a move.
     later = (outdated for outdated in volume.outdated if outdated.node_id == source.node_id)

@@ -157,7 +157,7 @@ def _service_names(view: View, plan: HostLossPlan) -> list[str]:
     The services of earlier failovers of this host are included. They are in no plan any more, but may still not be
     running.
     """
-    earlier = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, plan.hostname))
+    earlier = (op for op in view.operations.values() if op.spec.kind == KIND and plan.node_id in op.spec.volumes)
     names = {name for op in earlier for name in op.result.split()} | {service.name for service in plan.services}
     names -= {service.name for service in plan.services if service.is_idle}
     return sorted(names & {service.spec.name for service in view.services.values() if service.stopped is None})

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.ids import refers_to
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import LossObstacle
@@ -42,15 +42,18 @@ def plan_recovery(
     node is possible. A volume whose best copy is its standby is left to a failover, and the rest of its group goes
     to the standby's node.
 
-    Raises NotFound if a ref names no lost node or ``target_ref`` no ready node, and InvalidArgument if
-    ``target_ref`` is ambiguous. Raises FailedPrecondition if no node can take a group that the removal of its lost
+    Raises NotFound if a ref names no lost node or ``target_ref`` no ready node, and InvalidArgument if one
+    of them is ambiguous. Raises FailedPrecondition if no node can take a group that the removal of its lost
     node would break up.
     """
     lost = _lost_nodes(view)
     chosen = [node for node in lost if not refs or any(refers_to(ref, node.id, node.hostname) for ref in refs)]
     for ref in refs:
-        if not any(refers_to(ref, node.id, node.hostname) for node in chosen):
+        ids = [node.id for node in chosen if refers_to(ref, node.id, node.hostname)]
+        if not ids:
             raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
+        if len(ids) > 1:
+            raise InvalidArgument(f"several lost nodes are called {excerpt(ref)}: use their IDs ({abridged(ids)})")
     ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
     planner = GroupPlanner(
         view,

@@ -160,7 +160,7 @@ class ReplicaInventory:
 
     async def _note_unsent(self, volume: Volume, node_id: str, result: bytes) -> None:
         if name := one_line(result_of(actions.SET_ASIDE, result), _MAX_NAME_CHARS):
-            unsent = f"{self._store.view.nodes.find(node_id).description.hostname}/{name}"
+            unsent = f"{self._store.view.nodes.ref_of(node_id)}/{name}"
             await update_state(self._store, volume, lambda v: replace(v.replication, unsent=unsent))
 
     async def _replicas(self, node_id: str, key: str) -> list[Replica]:

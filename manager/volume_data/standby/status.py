@@ -28,25 +28,25 @@ _TROUBLES = {
 
 def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[VolumeInfo]:
     """Returns the listed volumes, each with the status of its standby."""
-    names = {f"{info.hostname}/{info.name}" for info in volumes}
+    listed = {(info.node_id, info.name) for info in volumes}
     groups = groups_in(view)
     unsent: dict[str, list[str]] = {}
     for info in volumes:
         for copy in listed_copies(view, info.node_id, [info]):
             if not copy.mark.is_returned:
-                unsent.setdefault(copy.volume.id, []).append(on_host(info.hostname, info.name))
+                unsent.setdefault(copy.volume.id, []).append(on_host(info.node_ref or info.hostname, info.name))
     found = []
     for info in volumes:
         if info.stored is not None:
             info = replace(
-                info, standby=_status(view, groups, info.stored, now, names, unsent.get(info.stored.id, []))
+                info, standby=_status(view, groups, info.stored, now, listed, unsent.get(info.stored.id, []))
             )
         found.append(info)
     return found
 
 
 def _status(
-    view: View, groups: Groups, volume: Volume, now: datetime, listed: set[str], unsent_refs: list[str]
+    view: View, groups: Groups, volume: Volume, now: datetime, listed: set[tuple[str, str]], unsent_refs: list[str]
 ) -> StandbyStatus | None:
     state, name, warnings = volume.replication, volume.spec.name, []
     if state.newer_node_id:
@@ -54,7 +54,7 @@ def _status(
         warnings.append(
             f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
             f"{quoted_command('pyswarm volume failover', on_host(view.nodes.ref_of(volume.node_id), name))}, or "
-            f"remove {newer}/{name}"
+            f"remove {on_host(view.nodes.ref_of(state.newer_node_id), name)}"
         )
     warnings += (f"{ref} has the writes that volume {name} lost in its failover" for ref in unsent_refs)
     if not is_path(name):
@@ -76,17 +76,25 @@ def _status(
         if not (other.settings.standby or other.settings.is_cache or Dataset(other).copies(view))
     )
     hostname = view.nodes.display_name(state.standby_node_id)
-    return StandbyStatus(is_wanted=True, hostname=hostname, age_s=age, epoch=state.epoch, warnings=tuple(warnings))
+    node_ref = view.nodes.id_if_shared(state.standby_node_id, hostname)
+    return StandbyStatus(
+        is_wanted=True,
+        hostname=hostname,
+        node_ref=node_ref,
+        age_s=age,
+        epoch=state.epoch,
+        warnings=tuple(warnings),
+    )
 
 
-def _outdated_copy_warnings(view: View, volume: Volume, listed: set[str]) -> list[str]:
+def _outdated_copy_warnings(view: View, volume: Volume, listed: set[tuple[str, str]]) -> list[str]:
     """Returns a warning for each copy of the volume that a failover has outdated, and that its node has yet to
-    rename. Only copies whose ``HOST/NAME`` is in ``listed`` count.
+    rename. Only copies whose node ID and name are in ``listed`` count.
     """
     name, warnings = volume.spec.name, []
     for copy in volume.outdated:
         ref = f"{view.nodes.display_name(copy.node_id)}/{name}"
-        if ref in listed and not is_overwritten(view, volume, copy):
+        if (copy.node_id, name) in listed and not is_overwritten(view, volume, copy):
             warnings.append(f"{ref} is outdated by a failover: it is being renamed to {name}-unsent")
     return warnings
 
@@ -101,6 +109,7 @@ def _synchronous(view: View, volume: Volume, warnings: list[str]) -> StandbyStat
     return StandbyStatus(
         is_wanted=volume.settings.is_synchronous,
         hostname=view.nodes.display_name(standby_id),
+        node_ref=view.nodes.id_if_shared(standby_id, view.nodes.display_name(standby_id)),
         epoch=state.epoch,
         warnings=tuple(warnings),
         state=status.condition.value,

@@ -49,7 +49,7 @@ function copyElsewhere({ Pyswarm: { Protection, Settings } }) {
 }
 
 const BackUp = ({ volume, isBusy }) => html`
-  <${Action} label="Back up" title="Back up ${refOf(volume)}" command=${command("pyswarm", "volume", "backup", refOf(volume))}
+  <${Action} label="Back up" title="Back up ${refOf(volume)}" command=${command("pyswarm", "volume", "backup", onHost(volume.Pyswarm.NodeRef ?? volume.Pyswarm.Hostname, volume.Name))}
     disabled=${isBusy && "Another operation on this volume is running"} done="The backup has started."
     run=${() => post("/backup", { query: { name: volume.Name, node: volume.Pyswarm.NodeID, "max-pause": "5m" } })}>
     ${volume.Pyswarm.Usage?.FileSystem === "btrfs"

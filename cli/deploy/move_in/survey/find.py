@@ -22,6 +22,7 @@ from pyswarm.cli.deploy.move_in.survey.names import find_aliases
 from pyswarm.cli.deploy.move_in.survey.server_paths import choose_paths, with_live_paths
 from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
 from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.node_refs import host_constraint
 from pyswarm.cli.specs.ipv6_ports import has_ipv6_ports
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
@@ -140,6 +141,8 @@ def _new_record(
     directory = _directory_on_server(containers)
     must_stay = {*live_spellings, *earlier.paths}
     paths = choose_paths(client, project, server, containers, directory=directory, must_stay=must_stay)
+    hostnames = [node["Description"]["Hostname"] for node in client.listed("nodes")]
+    constraint = host_constraint(server.id, server.hostname, hostnames)
     return MoveInRecord(
         node_id=server.id,
         containers=tuple(remembered[container_id] for container_id in inspected),
@@ -152,7 +155,7 @@ def _new_record(
         directory=directory,
         aliases=earlier.aliases or find_aliases(project, containers),
         settings=find_kept_settings(
-            project, containers, server.hostname, interrupted.settings if interrupted else None
+            project, containers, constraint, interrupted.settings if interrupted else None
         ),
     )
 

@@ -6,20 +6,22 @@ import os
 import posixpath
 import socket
 import stat
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from pyswarm.cli.api.volume_names import host_ref
 from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.storage.directories.live_baseline import LocalFile
 from pyswarm.cli.deploy.storage.placement.decide import Recording
+from pyswarm.cli.shared.node_refs import node_ref
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, PLACEHOLDERS, digest_of
 from pyswarm.common.volumes.names import is_path, on_host
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Volume
+    from pyswarm.cli.api.types.objects import Node, Volume
     from pyswarm.cli.api.types.specs import ServiceSpec
 
 
@@ -31,9 +33,9 @@ class LiveCopy(NamedTuple):
     #: The path as the Compose file spells it, such as ``./conf``.
     portable: str
     local_path: str
-    #: The host that has the live path, and the path there. The name is the placeholder ``HOST`` if the swarm does
-    #: not track the path, and ``up`` has not constrained its service to a host.
-    hostname: str
+    #: The node that has the live path, by its hostname or else its ID, and the path there. The name is the
+    #: placeholder ``HOST`` if the swarm does not track the path, and ``up`` has not constrained its service.
+    host: str
     host_path: str
     #: The recorded path that is ``host_path`` or contains it. Empty if there is none.
     record: str
@@ -41,18 +43,20 @@ class LiveCopy(NamedTuple):
     is_new: bool
     #: The local paths of the project's other live paths, which may lie in this one.
     other_paths: frozenset[str]
+    #: The hostname and the node IDs that can only mean this machine.
+    own_names: frozenset[str]
 
     @property
     def ref(self) -> str:
         """The place from which the services mount the directory or file, as ``HOST:/PATH``."""
-        return on_host(self.hostname, self.host_path)
+        return on_host(self.host, self.host_path)
 
-    def is_on(self, hostname: str) -> bool:
-        """Returns whether this machine is the host ``hostname``, and ``local_path`` is the same path as
-        ``host_path``, which the services mount.
+    def is_on(self, host: str) -> bool:
+        """Returns whether this machine is the node with this hostname or ID, and ``local_path`` is the same path
+        as ``host_path``, which the services mount.
         """
         is_same_path = os.path.realpath(self.local_path) == os.path.realpath(self.host_path)
-        return is_same_path and socket.gethostname() == hostname
+        return is_same_path and host in self.own_names
 
     def local_path_of(self, name: bytes) -> str:
         """Returns the path on this machine of the file ``name`` below ``local_path``. The empty name gives
@@ -79,7 +83,7 @@ class _Record(NamedTuple):
     ``up``.
     """
 
-    hostname: str
+    host: str
     path: str
     is_new: bool
 
@@ -91,6 +95,7 @@ def live_copies(
     specs: Mapping[str, ServiceSpec],
     volumes: Sequence[Volume],
     recordings: Sequence[Recording],
+    nodes: Sequence[Node],
 ) -> list[LiveCopy]:
     """Returns this machine's copy of each live path that a service in ``specs`` mounts, even if the copy does not
     exist.
@@ -99,6 +104,7 @@ def live_copies(
     swarm's volumes, and ``recordings`` are the host paths that this ``up`` has the swarm record.
     """
     local_paths = {portable: storage.paths.absolute(portable) for portable in host_paths}
+    hostnames, own_names = {node["ID"]: node["Description"]["Hostname"] for node in nodes}, names_of_machine(nodes)
     copies = []
     for portable, host_path in sorted(host_paths.items()):
         mounts = [mount for mount in storage.host_paths if is_within(mount.path, host_path)]
@@ -107,18 +113,40 @@ def live_copies(
         active_users = sorted(users & specs.keys())
         if not active_users:
             continue
-        records = [
-            record for record in _records_of(users, volumes, recordings) if is_within(host_path, record.path)
-        ]
-        pinned_hostname = specs[active_users[0]]["Labels"].get(HOST_LABEL, "").partition("==")[2]
-        no_record = _Record(pinned_hostname or "HOST", "", is_new=False)
+        of_users = _records_of(users, volumes, recordings, hostnames)
+        records = [record for record in of_users if is_within(host_path, record.path)]
+        pinned_host = specs[active_users[0]]["Labels"].get(HOST_LABEL, "").partition("==")[2]
+        no_record = _Record(pinned_host or "HOST", "", is_new=False)
         record = max(records, key=lambda record: (len(record.path), record.is_new), default=no_record)
         local_path = local_paths[portable]
         other_paths = frozenset(local_paths.values()) - {local_path}
         copies.append(
-            LiveCopy(portable, local_path, record.hostname, host_path, record.path, record.is_new, other_paths)
+            LiveCopy(
+                portable, local_path, record.host, host_path, record.path, record.is_new, other_paths, own_names
+            )
         )
     return copies
+
+
+def names_of_machine(nodes: Iterable[Node]) -> frozenset[str]:
+    """Returns the hostname and the node IDs that can only mean this machine. Nodes that share its hostname are
+    told apart by their addresses.
+    """
+    hostname = socket.gethostname()
+    named = [node for node in nodes if node["Description"]["Hostname"] == hostname]
+    own = [node for node in named if len(named) == 1 or _has_address(node["Status"].get("Addr", ""))]
+    own_ids = frozenset(node["ID"] for node in own)
+    return own_ids | {hostname} if own == named else own_ids
+
+
+def _has_address(addr: str) -> bool:
+    """Returns whether this machine has the IPv4 address."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((addr, 0))
+        except OSError:
+            return False
+    return bool(addr)
 
 
 def read_files(copy: LiveCopy) -> dict[bytes, LocalFile]:
@@ -173,7 +201,10 @@ def _walk(copy: LiveCopy) -> Iterator[tuple[bytes, os.stat_result]]:
 
 
 def _records_of(
-    users: Collection[str], volumes: Sequence[Volume], recordings: Sequence[Recording]
+    users: Collection[str],
+    volumes: Sequence[Volume],
+    recordings: Sequence[Recording],
+    hostnames: Mapping[str, str],
 ) -> list[_Record]:
     """Returns the recorded paths that the services ``users`` use or have on their host, and those that this ``up``
     begins to record for them.
@@ -186,7 +217,8 @@ def _records_of(
         about = volume["Pyswarm"]
         is_used = any(claim["ServiceName"] in users for claim in about["Claims"])
         if is_path(volume["Name"]) and (is_used or about["NodeID"] in node_ids):
-            records.append(_Record(about["Hostname"], volume["Name"], is_new=False))
+            records.append(_Record(host_ref(volume), volume["Name"], is_new=False))
     for recording in own_recordings:
-        records += [_Record(recording.host.name, path, is_new=True) for path in recording.new]
+        host = node_ref(recording.host.id, hostnames, {})
+        records += [_Record(host, path, is_new=True) for path in recording.new]
     return records

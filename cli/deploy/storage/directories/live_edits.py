@@ -66,15 +66,16 @@ def plan_live_edits(
     client: Client,
     copies: Sequence[LiveCopy],
     requested: Collection[str],
-    hostnames: Collection[str],
+    node_names: Collection[str],
     command: str,
 ) -> list[LiveEdits]:
     """Compares this machine's ``copies`` of project paths, such as ``./conf``, with the paths that the services
     mount from their hosts. Returns the warnings about edits, and the files to send. Some copies are skipped, for
     example one that has no files, or is itself the path that the services mount.
 
-    It changes nothing. ``requested`` are the local paths that ``--send`` names, ``hostnames`` are those of all
-    nodes, and ``command`` is ``up`` as the user has typed it. Raises CliError if a requested path cannot be sent.
+    It changes nothing. ``requested`` are the local paths that ``--send`` names, ``node_names`` are the
+    hostnames and IDs of all nodes, and ``command`` is ``up`` as the user has typed it. Raises
+    CliError if a requested path cannot be sent.
     """
     requested_names: dict[str, list[bytes]] = {}
     for path in requested:
@@ -88,11 +89,11 @@ def plan_live_edits(
             if names:
                 raise CliError(f"cannot send to {copy.ref} before it is recorded: run {in_quotes(command)} first")
             continue
-        is_on_a_node = any(copy.is_on(hostname) for hostname in hostnames)
-        if copy.is_on(copy.hostname) or not has_files(copy):
+        is_on_a_node = any(map(copy.is_on, node_names))
+        if copy.is_on(copy.host) or not has_files(copy):
             continue
         # If no node is known to have the live path, this copy may be the path that the services mount.
-        must_send = bool(names) and copy.hostname in hostnames
+        must_send = bool(names) and copy.host in node_names
         if is_on_a_node and not copy.record and not must_send:
             continue
         try:
@@ -130,7 +131,7 @@ def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
         try:
             state = LiveState(_baseline_info(client, copy).created_at.timestamp())
             # On the host itself the files change all the time, and say nothing about other copies.
-            if not copy.is_on(copy.hostname):
+            if not copy.is_on(copy.host):
                 state = rules.with_accepted(state, {name: file.digest for name, file in _read_copy(copy).items()})
         except _NotComparable:
             # The next ``up`` warns that the copy cannot be compared.
@@ -293,7 +294,7 @@ def _host_files(
         answer = client.post(_route(copy, "compare"), packed(Expected(in_record, since_s=state.moved_at_s)))
         differences = unpacked(base64.b64decode(answer["Differences"]), Differences)
     except (DaemonError, InvalidArgument) as exc:
-        raise _NotComparable(f"{copy.hostname} cannot compare it ({exc})") from exc
+        raise _NotComparable(f"{copy.host} cannot compare it ({exc})") from exc
     on_host = {}
     for name, digest in wanted.items():
         host_name = copy.name_in_record(name)
@@ -318,7 +319,7 @@ def _with_parents(digests: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
 
 
 def _route(copy: LiveCopy, action: str) -> str:
-    return f"/pyswarm/volumes/{quote(on_host(copy.hostname, copy.record), safe='')}/{action}"
+    return f"/pyswarm/volumes/{quote(on_host(copy.host, copy.record), safe='')}/{action}"
 
 
 def _baseline_info(client: Client, copy: LiveCopy) -> BaselineInfo:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -23,6 +21,7 @@ from pyswarm.cli.deploy.storage.placement.facts import (
 )
 from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
 from pyswarm.cli.shared.json_objects import JsonObject, without_keys
+from pyswarm.cli.shared.node_refs import host_constraint
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PORT_HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths
 from pyswarm.common.types import hosts as api
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
 PlatformLookup = Callable[["ServiceSpec"], list["Platform"]]
 
 _HOSTS_ROUTE = "/pyswarm/stacks/hosts"
-_PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
 def complete_volumes(client: Client) -> list[Volume]:
@@ -151,9 +149,9 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Servi
     allowed_node_ids = {}
     for position, name in enumerate(names):
         allowed_node_ids[name] = frozenset(node.id for node in nodes if node.fits[position])
-    hostname_counts = Counter(node.hostname.lower() for node in nodes)
+    hostnames = [node.hostname for node in nodes]
     return facts._replace(
-        hosts=[_host(node, paths, hostname_counts) for node in nodes],
+        hosts=[_host(node, paths, hostnames) for node in nodes],
         allowed_node_ids=allowed_node_ids,
     )
 
@@ -178,17 +176,12 @@ def _ask_nodes(client: Client, query: JsonObject) -> list[api.HostAnswer]:
     return msgspec.convert(client.post(_HOSTS_ROUTE, query), list[api.HostAnswer])
 
 
-def _host(node: api.HostAnswer, paths: Sequence[str], hostname_counts: Counter[str]) -> PlacementHost:
-    # A constraint by hostname still holds after the host has joined again, which gives it a new ID.
-    if hostname_counts[node.hostname.lower()] == 1 and _PLAIN_HOSTNAME.fullmatch(node.hostname):
-        constraint = f"node.hostname=={node.hostname}"
-    else:
-        constraint = f"node.id=={node.id}"
+def _host(node: api.HostAnswer, paths: Sequence[str], hostnames: Sequence[str]) -> PlacementHost:
     # A node that does not answer has no states.
     return PlacementHost(
         id=node.id,
         name=node.hostname or node.id,
-        constraint=constraint,
+        constraint=host_constraint(node.id, node.hostname, hostnames),
         why_unavailable=node.state,
         error=node.error,
         path_states=dict(zip(paths, node.paths, strict=False)),

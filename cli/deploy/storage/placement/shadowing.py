@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
 from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, Directory, ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
@@ -123,7 +124,7 @@ def check_earlier(
         labels = volume["Labels"] or {}
         if labels.get(STACK_LABEL) != project or SOURCE_LABEL not in labels:
             continue
-        source, ref = labels[SOURCE_LABEL], f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
+        source, ref = labels[SOURCE_LABEL], volume_ref(volume)
         path = storage.paths.absolute(source)
         remedy = f"or give the data up with {quoted_command('pyswarm volume rm', ref)}"
         left_out = [f"{path}/{name}" for name in json.loads(labels.get(INNER_LABEL, "[]"))]

@@ -136,8 +136,8 @@ def _node_for(
         steps.require_reported(node)
         if not is_path(name):
             return None
-        # The same path on another host is other data. A host that has joined again is not another host.
-        replaces = named is not None or node.id == volume.node_id or node.description.hostname == hostname
+        # The same path on another node is other data, even if the node has the lost host's name, as a clone has.
+        replaces = named is not None or node.id == volume.node_id
         return why_inner_paths_cannot_stay(view, volume, node) or why_not_restorable(
             view, node, name, reports, size_bytes=size_bytes, replaces=replaces
         )

@@ -57,7 +57,9 @@ def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
             every_s = defaults.interval_s(view, volume, own)
             if not own and not every_s:
                 continue
-            names = (hostname_of(view, volume), volume.spec.name)
+            hostname = hostname_of(view, volume)
+            # Prometheus drops a second sample with the same labels.
+            names = (view.nodes.id_if_shared(volume.node_id, hostname) or hostname, volume.spec.name)
             latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=volume.created_at)
             age.add_metric(names, max(now_s - latest.timestamp(), 0))
             attempt = own_attempt(volume, attempts)

@@ -44,6 +44,19 @@ def test_a_record_replaces_the_constraint_and_commands_take_the_path(user: User)
     assert "is a path" in user.run(f"volume update --size 1G {DATA}", is_ok=False)
 
 
+def test_a_restore_does_not_replace_the_files_of_a_host_that_only_has_the_lost_hosts_name(user: User) -> None:
+    user.up()
+    lost = user.write(1)
+    user.run(f"volume backup {DATA}")
+    clone = user.world.add_host(name=lost.name)
+    clone.volumes[DATA] = Directory(data=(7,))
+    user.lose(lost)
+    backup_id = user.run(f"backup ls -q {DATA}").split()[0]
+    user.run(f"volume restore --replace --force {backup_id} {DATA}")
+    assert clone.volumes[DATA].data == (7,)
+    assert user.started_on[-1] == (1,)
+
+
 def test_three_failovers_in_a_row_rename_only_what_is_in_the_way(user: User) -> None:
     user.up()
     for count in range(1, 4):

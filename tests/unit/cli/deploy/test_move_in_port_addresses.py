@@ -35,7 +35,7 @@ def container(*addresses: str, service: str = "web") -> ServiceContainer:
 
 
 def kept(*containers: ServiceContainer, text: str = MAIL_PORT) -> KeptSettings:
-    settings = find_kept_settings(loaded({"compose.yaml": text}), containers, "h2")
+    settings = find_kept_settings(loaded({"compose.yaml": text}), containers, "node.hostname==h2")
     return msgspec.json.decode(msgspec.json.encode(settings), type=KeptSettings)
 
 
@@ -78,11 +78,16 @@ def test_running_containers_decide_for_a_stopped_container() -> None:
 @pytest.mark.parametrize("addresses", [("127.0.0.1",), ("0.0.0.0", "::")])
 def test_a_resumed_move_keeps_what_it_saw_before_the_stop(addresses: tuple[str, ...]) -> None:
     earlier = kept(container(*addresses))
-    assert find_kept_settings(loaded({"compose.yaml": MAIL_PORT}), [container()], "h2", earlier) == earlier
+    assert (
+        find_kept_settings(loaded({"compose.yaml": MAIL_PORT}), [container()], "node.hostname==h2", earlier)
+        == earlier
+    )
 
 
 def test_a_move_that_an_earlier_release_began_reads_the_running_containers() -> None:
-    found = find_kept_settings(loaded({"compose.yaml": MAIL_PORT}), [container("0.0.0.0")], "h2", KeptSettings())
+    found = find_kept_settings(
+        loaded({"compose.yaml": MAIL_PORT}), [container("0.0.0.0")], "node.hostname==h2", KeptSettings()
+    )
     assert found.port_addresses == {"web": "0.0.0.0"}
 
 

@@ -63,7 +63,7 @@ def record_of(project: Project, *containers: ServiceContainer) -> MoveInRecord:
         containers=tuple(remember_container(project, old.inspected) for old in containers),
         bridges=({"Name": "shop_default"},),
         aliases=find_aliases(project, containers),
-        settings=find_kept_settings(project, containers, "h2"),
+        settings=find_kept_settings(project, containers, "node.hostname==h2"),
     )
 
 

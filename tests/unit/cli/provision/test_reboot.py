@@ -142,6 +142,16 @@ def test_records_and_volumes_with_a_complete_standby_leave_before_the_reboot(swa
     assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 5)
 
 
+def test_a_hostname_that_two_hosts_have_reboots_neither(swarm: Swarm) -> None:
+    swarm.nodes["id3"]["Description"]["Hostname"] = "h2"
+    with pytest.raises(CliError, match=r"several nodes are called h2: name one by its ID \(id2, id3\)"):
+        run("h2")
+    assert not swarm.events
+    swarm.volumes = [volume("data", Hostname="h2", NodeRef="id3", Age=0)]
+    run("id2")
+    assert "move data to id3" in swarm.events
+
+
 def test_the_leader_is_last_and_each_manager_is_unlocked(swarm: Swarm) -> None:
     swarm.spec["EncryptionConfig"]["AutoLockManagers"] = True
     run("--all")

@@ -247,7 +247,7 @@ async def test_a_host_that_is_back_without_its_data_is_not_told_to_join(hosts: H
     )
 
     await hosts.agents.add_node("again", hostname="h1")
-    lost = "current, but its host has joined again without it"
+    lost = "current, but the new node with its hostname lacks it"
     assert await advice() == [(lost, give_up)]
 
     def back_up(tx: Transaction) -> None:
