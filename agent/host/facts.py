@@ -16,12 +16,12 @@ from pyswarm.common.drbd.kernel_module import find_drbd
 from pyswarm.common.drbd.support import DrbdSupport, with_drbd_support
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.network.host_addresses import public_candidates
-from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.nodes.engine_support import with_cpuset
 from pyswarm.common.nodes.reboots import with_reboot_required
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.system.changes import mount_changes, network_changes
 from pyswarm.common.system.interfaces import links
 from pyswarm.common.system.mount_table import read_mounts

@@ -20,8 +20,8 @@ from pyswarm.agent.engine import Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.drbd.replication_network import REPLICATION_SUBNET
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.node import MAX_LISTENING, MAX_LISTENING_ADDRS
 from pyswarm.overlay.api import PROXY_UID, RELAY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners

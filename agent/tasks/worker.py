@@ -42,11 +42,11 @@ from pyswarm.agent.volumes.local.single_files import SingleFiles
 from pyswarm.agent.volumes.local.task_use import TaskUseRecord
 from pyswarm.agent.volumes.local.task_volumes import TaskVolumes
 from pyswarm.common.errors import InvalidArgument, PyswarmError
-from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.failures import FAILURES, LONGEST_PAUSE_S, MAX_ERROR_CHARS, Containment
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Config, Finding, Network, NodeDescription, Secret, Task, TaskStatus, timestamp
 from pyswarm.common.types.failures import REMOVAL_PART, FailedObject, Failure

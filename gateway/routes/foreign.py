@@ -20,8 +20,8 @@ from pyswarm.common.docker.foreign import (
 )
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import Leaderless, OutcomeUnknown, PyswarmError
-from pyswarm.common.network.host_ports import listening_against_mesh
 from pyswarm.common.nodes.control import NodeInfo
+from pyswarm.common.services.host_ports import listening_against_mesh
 from pyswarm.common.types import Node, User
 from pyswarm.gateway.auth.rights import USER, RoleRefused, may_use_engine
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response

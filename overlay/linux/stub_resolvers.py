@@ -6,7 +6,7 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from pyswarm.common.network.host_ports import DNS_PORT
+from pyswarm.common.services.host_ports import DNS_PORT
 from pyswarm.overlay.types.proxy import RELAY_UID
 
 #: Captures the address and the owner of each unconnected socket on port 53 in the kernel's table of UDP sockets.

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from pyswarm.common.network.host_ports import DNS_PORT
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.services.host_ports import DNS_PORT
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, RestrictedPort, ServiceEntry

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.network.host_ports import DNS_PORT, RESOLVED_ADDRS
+from pyswarm.common.services.host_ports import DNS_PORT, RESOLVED_ADDRS
 from pyswarm.overlay.types import names
 from pyswarm.overlay.types.flows import HALF_CLOSED_TIMEOUT_S
 from pyswarm.overlay.types.mesh import Publication

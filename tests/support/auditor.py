@@ -9,9 +9,9 @@ from collections import Counter
 from typing import TypeVar
 
 from pyswarm.common.causes import DecisionCause
-from pyswarm.common.network.host_ports import in_the_way
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.colocation import follows
+from pyswarm.common.services.host_ports import in_the_way
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import (
     SECOND_NS,

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from pyswarm.common.docker.secrets_configs import file_keys
-from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.types import (
     ContainerStatus,
     EngineDescription,

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.drbd.replication_network import replication_port
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.network.host_ports import listening_against_mesh
 from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
+from pyswarm.common.services.host_ports import listening_against_mesh
 from pyswarm.common.services.published_ports import (
     ports_of,
 )

@@ -24,7 +24,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from pyswarm.common.causes import DecisionCause
-from pyswarm.common.network.host_ports import in_the_way
+from pyswarm.common.services.host_ports import in_the_way
 from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import (
     SECOND_NS,

@@ -8,10 +8,10 @@ from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.node_formats import reported_format
 from pyswarm.common.docker.recorded_paths import innermost
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
-from pyswarm.common.network.host_ports import in_the_way, listeners_in_the_way
 from pyswarm.common.nodes.disk_error import DISK_NOT_WRITABLE
 from pyswarm.common.nodes.engine_support import EngineNeeds, lacks_memory_cgroup, refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
+from pyswarm.common.services.host_ports import in_the_way, listeners_in_the_way
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.network import network_of

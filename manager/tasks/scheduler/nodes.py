@@ -6,7 +6,7 @@ from contextlib import contextmanager, nullcontext
 
 from msgspec.structs import replace
 
-from pyswarm.common.network.host_ports import HostPort
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.types import Node, Resources, Task, TaskState
 from pyswarm.common.types.node import GenericResource
 from pyswarm.common.types.volume import TaskVolume

@@ -11,9 +11,9 @@ import msgspec
 from pyswarm.common.compatibility import previous_release
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, shares_in
-from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.network.isolation import IsolationMode
 from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.types import NetworkTransport, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.network import Network

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from pyswarm.common.causes import TaskCause
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
-from pyswarm.common.network.host_ports import RESOLVED_ADDRS, in_the_way, listeners_in_the_way
 from pyswarm.common.nodes.engine_support import refusal
 from pyswarm.common.nodes.isolation_support import why_no_isolation
+from pyswarm.common.services.host_ports import RESOLVED_ADDRS, in_the_way, listeners_in_the_way
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host

@@ -7,7 +7,7 @@ successor waits for an address or port too.
 
 from collections.abc import Sequence
 
-from pyswarm.common.network.host_ports import HostPort, in_the_way
+from pyswarm.common.services.host_ports import HostPort, in_the_way
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.tables import held_addresses

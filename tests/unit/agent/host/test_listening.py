@@ -23,8 +23,8 @@ from pyswarm.agent.host.listening import (
     format_ports,
     read_sockets,
 )
-from pyswarm.common.network.host_ports import HostPort
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.services.host_ports import HostPort
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.node import MAX_LISTENING_ADDRS
 from pyswarm.overlay.linux.tcp_sockets import TcpListener
