@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.service_versions import ServiceVersion
 from pyswarm.common.types import Node, Task
-from pyswarm.manager.tasks.scheduler import constraints
+from pyswarm.manager.tasks.template_match import matches_template
 
 
 def has_other_build(version: ServiceVersion, task: Task) -> bool:
@@ -33,26 +33,11 @@ def has_other_ports(version: ServiceVersion, task: Task) -> bool:
 def is_clean(version: ServiceVersion, task: Task, node: Node | None) -> bool:
     """Returns whether the task is up to date with the version, so that an update need not replace it.
 
-    The task's spec must be equivalent to the version's, with the same image content and the same published ports.
-    If only the placement differs, the task is up to date when its ``node`` meets the current constraints, or when
-    a newer pyswarm release stored constraints that this release cannot read. An ended task whose node was removed
-    is up to date if constraints were dropped and none added.
+    The task must match the version's template, with the same image content and the same published ports.
     """
-    template = version.template
     if has_other_ports(version, task) or has_other_build(version, task):
         return False
-    # Tasks in the store share their service's spec, so usually this is the same object.
-    if task.spec is template or task.spec == template or means_same(task.spec, template):
-        return True
-    if task.spec.placement == template.placement or (node is None and not task.status.state.ended):
-        return False
-    if not means_same(replace(task.spec, placement=template.placement), template):
-        return False
-    if node is None:
-        # The task has ended and its node was removed. It need not run again just because a constraint was dropped.
-        return set(template.placement.constraints) < set(task.spec.placement.constraints)
-    required = constraints.readable(template.placement.constraints)
-    return required is None or constraints.fits(required, node)
+    return matches_template(version.template, task, node)
 
 
 def is_same_release(task: Task, other: Task) -> bool:
