@@ -92,6 +92,7 @@ IMAGE_CHECK_LABEL = "pyswarm.image.check"
 OURS_LABEL = "com.pyswarm.task"
 #: On a task's container: the task's ID, its service's ID and name, and the container's own name.
 TASK_ID_LABEL = "com.docker.swarm.task.id"
+NODE_ID_LABEL = "com.docker.swarm.node.id"
 SERVICE_ID_LABEL = "com.docker.swarm.service.id"
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_NAME_LABEL = "com.docker.swarm.task.name"

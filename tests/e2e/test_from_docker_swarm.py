@@ -1,4 +1,6 @@
-"""A real Docker Swarm moves in, and goes back. ``tests/systemd/test_takeover.py`` does that over SSH."""
+"""A real Docker Swarm moves in and goes back, and the containers beside it go on as before.
+``tests/systemd/test_takeover.py`` does the same with the swarm over SSH.
+"""
 
 from collections.abc import Iterator
 
@@ -7,6 +9,7 @@ from support import takeover_lab
 from support.docker_swarm import DockerSwarm
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab, available_engine
+from support.takeover_standalone import StandaloneContainers
 from support.takeover_story import Story
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(900)]
@@ -30,8 +33,13 @@ def test_everything_arrives_and_returns_with_its_data(lab: Lab) -> None:
     DockerSwarm(lab, len(HOSTS), 1).form()
     story, machines = Story(sh, HOSTS), [takeover_lab.LabMachine(lab, host) for host in HOSTS]
     story.set_up()
+    standalone = StandaloneContainers(sh, HOSTS[-1], lab.ip(HOSTS[-1]), HOSTS[0])
+    standalone.set_up()
+    before, runs = standalone.table(), standalone.runs()
 
     takeover_lab.take_over(machines)
+    assert standalone.table() == before
+    assert standalone.runs() == runs
     story.client = "pyswarm"
     story.check()
     assert "swarm move-in finish" in story.ask("status")
@@ -46,3 +54,4 @@ def test_everything_arrives_and_returns_with_its_data(lab: Lab) -> None:
     assert all(change.endswith("its former update settings back") for change in changes), changes
     story.client = "docker"
     story.check()
+    assert standalone.table() == before

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from fuzz.target import Target, objects, texts
+from pyswarm.cli.deploy.move_in.docker_user import MeshPort
+from pyswarm.cli.provision.takeover.firewall.jails import lapsing_jails
 from pyswarm.overlay.enginerules import copies, plan, rebuild, relocation
 from pyswarm.overlay.enginerules.plan import EngineContainer, EngineHost, EnginePort
 from pyswarm.overlay.errors import OverlayError
@@ -202,8 +204,21 @@ def read_nft_text(data: bytes) -> None:
     relocation.relocation(relocation.ListedTable("ip", "filter", text, LISTING), "saved_filter")
 
 
+#: A line of ``fail2ban-client -d``, with only the settings that are read.
+JAILS = (
+    "['multi-set', 'web', 'action', 'iptables-multiport', [['actionstart', '{ <iptables> -I DOCKER-USER -p $proto "
+    "-m multiport --dports http,8000:8100 -j f2b-web; }'], ['protocol', 'tcp,udp'], ['name', 'web']]]\n"
+)
+
+
+def read_jails(data: bytes) -> None:
+    """Reads a text as the settings of fail2ban's jails."""
+    lapsing_jails("", data.decode(errors="replace"), [MeshPort("tcp", 80, 3000)])
+
+
 TARGETS: dict[str, Target] = {
     "iptables": Target(read_iptables, texts(SAVED), (), share=2),
+    "fail2ban": Target(read_jails, texts(JAILS), (), share=1),
     "nft-json": Target(read_nft_json, objects({"nftables": LISTING}), (OverlayError,), "json", share=2),
     "nft-text": Target(read_nft_text, texts(TABLE, CHAINS), (OverlayError,), share=1),
 }

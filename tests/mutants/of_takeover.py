@@ -275,6 +275,22 @@ MUTANTS: tuple[Mutant, ...] = (
         PORTS,
     ),
     safeguard(
+        "takeover-deletes-a-container",
+        "no engine leaves Docker Swarm while it would delete a standalone container",
+        "_harm_to",
+        "== host.node_id:",
+        '== "":',
+        "unit/cli/provision/test_takeover_standalone.py",
+    ),
+    safeguard(
+        "takeover-misses-a-jail",
+        "the bans of a jail still apply after a takeover",
+        "lapsing_jails",
+        "(*configured, *loaded)",
+        "loaded",
+        PORTS,
+    ),
+    safeguard(
         "undo-without-a-mesh",
         "an undo fails if a host has not loaded Docker Swarm's mesh",
         "GoingBack._release",

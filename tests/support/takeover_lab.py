@@ -20,7 +20,9 @@ from support.lab import Lab
 
 
 class LabMachine(Machine):
-    """A lab's host, whose engine the lab stops and starts in place of systemd."""
+    """A lab's host, whose engine the lab stops and starts in place of systemd. Its own programs and their
+    settings are below ``/srv``.
+    """
 
     def __init__(self, lab: Lab, host: str) -> None:
         engine = Engine(UnixTransport(lab.engine(host)).open)
@@ -29,12 +31,13 @@ class LabMachine(Machine):
         own = Path(lab.engine(host)).parent
         self.directory, self.backups = f"{own}/move-in", f"{own}/swarm-backups"
         self.engine_url, self.engine_config = f"unix://{lab.engine(host)}", f"{own}/daemon.json"
+        self.ufw_directory = "/srv/etc/ufw"
 
     def run(self, script: str, files: Mapping[str, bytes] | None = None) -> list[str]:
         with TemporaryDirectory() as scratch:
             for name, content in (files or {}).items():
                 Path(scratch, name).write_bytes(content)
-            text = f"exec 2>&1\nsystemctl() {{ :; }}\ncd {shlex.quote(scratch)}\n{script}"
+            text = f"exec 2>&1\nPATH=/srv/bin:$PATH\nsystemctl() {{ :; }}\ncd {shlex.quote(scratch)}\n{script}"
             done = self._lab.sh(self.name, "sh", "-ec", text, check=False)
         if done.returncode:
             raise CliError(done.stdout)

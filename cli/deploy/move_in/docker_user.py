@@ -1,21 +1,11 @@
-"""Reads the admin's iptables rules before a move. For a project of Docker Compose, it finds a rule that guards a
-port. For a Docker Swarm, it finds the rules that would treat the routing mesh differently after a takeover, and
-writes the rules that mean the same in both swarms. Pure.
+"""Reads the admin's iptables rules before a move, and evaluates them for the packets of a published port. Pure.
 
-The chain DOCKER-USER sees a packet after its destination was translated, and the two swarms translate differently:
-
-1. Docker Swarm keeps the published port, and sends the packet to its ingress sandbox on the egress bridge. pyswarm
-   sends it to the task's own address and port: through the egress bridge, or through the mesh to another host.
-2. In pyswarm, a packet for a task on another host also passes DOCKER-USER on that host.
-
-For each kind of packet, the rules are *reduced*: what is known of the packet is evaluated, and all other
-conditions, such as the client's address, stay as text. The rules mean the same if both swarms' packets reduce them
-to the same result. A rule counts as the admin's if DOCKER-USER has it, or a chain that DOCKER-USER leads to.
+A rule counts as the admin's if DOCKER-USER has it, or a chain that DOCKER-USER leads to. For a kind of packet, the
+rules are *reduced*: what is known of the packet is evaluated, and all other conditions, such as the client's
+address, stay as text. A jump to a jail of fail2ban may drop any packet, whoever is banned at the moment.
 """
 
-import re
-import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
@@ -28,22 +18,19 @@ CHAIN = "DOCKER-USER"
 GUARDED_BRIDGES = EGRESS_BRIDGES
 #: Stands for a subnet that is not known, so that any rule with an address may match.
 ANY_SUBNET = IPv4Network("0.0.0.0/0")
-#: Exempts the connections that another host has admitted to the mesh. No connection has this mark in Docker Swarm.
-_FROM_OTHER_HOST = f"-m connmark --mark {ORIGIN_MARK:#x}/{ORIGIN_MARK:#x} -j RETURN"
-_OUTSIDE_MESH = f"-m connmark ! --mark {ENTRY_MARK:#x}/{ENTRY_MARK:#x}"
 #: The options that look at the task's end of a connection: in a packet to the task, and in a reply.
 _TASK_OPTIONS = {
     "ORIGINAL": ("-o", "-d", "--dst-range", "--dport", "--dports", "--ctreplsrc", "--ctreplsrcport"),
     "REPLY": ("-i", "-s", "--src-range", "--sport", "--sports", "--ctreplsrc", "--ctreplsrcport"),
 }
 _DEVICE_OPTIONS = ("-i", "-o")
-_PORT_OPTIONS = ("--dport", "--dports", "--sport", "--sports", "--ctreplsrcport")
+PORT_OPTIONS = ("--dport", "--dports", "--sport", "--sports", "--ctreplsrcport")
 #: The extensions that match only by their options. Others, such as ``socket``, are a condition by themselves.
-_PLAIN_EXTENSIONS = ("comment", "connmark", "conntrack", "iprange", "multiport", "state", "tcp", "udp")
+PLAIN_EXTENSIONS = ("comment", "connmark", "conntrack", "iprange", "multiport", "state", "tcp", "udp")
 _VERDICTS = ("ACCEPT", "DROP", "REJECT", "RETURN")
 _HARMLESS_TARGETS = ("", "ACCEPT", "RETURN", "LOG", "NFLOG")
-#: The directions and states of a connection's packets.
-_PHASES = (("ORIGINAL", "NEW"), ("ORIGINAL", "ESTABLISHED"), ("REPLY", "ESTABLISHED"))
+#: The start of the name of a chain or an ipset in which fail2ban lists the clients that a jail has banned.
+JAIL_PREFIX = "f2b-"
 
 
 class MeshPort(NamedTuple):
@@ -54,38 +41,7 @@ class MeshPort(NamedTuple):
     target: int
 
 
-class MeshPaths(NamedTuple):
-    """Where a host forwards the packets of the routing mesh."""
-
-    #: The device and the subnet of ``docker_gwbridge``, and the address of Docker Swarm's ingress sandbox there.
-    bridge: str
-    bridge_subnet: IPv4Network
-    sandbox: IPv4Network
-    #: The subnet that has the addresses at which pyswarm reaches the tasks of other hosts.
-    ingress_subnet: IPv4Network
-    has_other_hosts: bool
-
-
-class ChangedRule(NamedTuple):
-    """A rule whose meaning would change for ``ports``, as ``iptables -S`` prints it.
-
-    ``commands`` give the rule the same meaning in both swarms. There is no command if no such rule is known.
-    """
-
-    rule: str
-    ports: Sequence[MeshPort]
-    commands: Sequence[str]
-
-
-class Review(NamedTuple):
-    """What a host's rules need. The commands count on being run in the order of the fields."""
-
-    changed: Sequence[ChangedRule]
-    #: The command that keeps the rules from dropping what another host has admitted, if they might.
-    exemption: str
-
-
-class _Packet(NamedTuple):
+class MeshPacket(NamedTuple):
     """What is known of a packet of the mesh. ``device``, ``addrs`` and ``task_port`` describe the task's end."""
 
     port: MeshPort
@@ -97,7 +53,7 @@ class _Packet(NamedTuple):
     mark: int = 0
 
 
-class _Condition(NamedTuple):
+class RuleCondition(NamedTuple):
     """An option of a rule, with its values. ``extension`` is the name after the last ``-m`` before it."""
 
     extension: str
@@ -109,19 +65,31 @@ class _Condition(NamedTuple):
         return f"{'! ' * self.is_negated}{self.option} {self.value}".strip()
 
 
-class _Rule(NamedTuple):
+class AdminRule(NamedTuple):
     """A rule. ``number`` is its position in the host's chain, and 0 for a rule that a remedy adds."""
 
     chain: str
     number: int
     text: str
-    conditions: tuple[_Condition, ...]
+    conditions: tuple[RuleCondition, ...]
     #: The words from ``-j`` or ``-g`` on.
     action: tuple[str, ...]
 
     @property
     def target(self) -> str:
         return self.action[1] if len(self.action) > 1 else ""
+
+    @property
+    def line(self) -> str:
+        """The rule as ``iptables -S`` prints it."""
+        return f"-A {self.chain} {self.text}"
+
+    @property
+    def jail(self) -> str:
+        """The name under which fail2ban lists the clients that this rule bans; empty for any other rule."""
+        sets = (c.value.partition(" ")[0] for c in self.conditions if c.option == "--match-set")
+        listed = (name for name in (self.target, *sets) if name.startswith(JAIL_PREFIX))
+        return next(listed, "").removeprefix(JAIL_PREFIX)
 
     @property
     def is_final(self) -> bool:
@@ -138,30 +106,7 @@ class _Step(NamedTuple):
     may_drop: bool
 
 
-_Chains = dict[str, list[_Rule]]
-
-
-def review(listing: str, ports: Sequence[MeshPort], paths: MeshPaths) -> Review:
-    """Judges a host's rules. ``listing`` is the table ``filter`` as ``iptables -S`` prints it."""
-    chains = _chains_in(listing)
-    pairs = [pair for port in ports for pair in _packets_of_both_swarms(port, paths)]
-    changed: dict[_Rule, ChangedRule] = {}
-    # Correcting a rule changes which later rules a packet reaches, so each correction is followed by a new search.
-    while rule := next(_causes(chains, pairs, changed), None):
-        differing = [pair for pair in pairs if _open_conditions(rule, pair[0]) != _open_conditions(rule, pair[1])]
-        affected = list(dict.fromkeys(before.port for before, _ in differing))
-        reaching = [pair for pair in pairs if rule in _reduced(chains, pair[0])[1]]
-        texts = _equivalents(rule, differing, reaching)
-        changed[rule] = ChangedRule(f"-A {rule.chain} {rule.text}", affected, _commands(rule, texts))
-        if texts:
-            at = chains[rule.chain].index(rule)
-            chains[rule.chain][at : at + 1] = (_parsed(rule.chain, 0, text) for text in texts)
-    arriving = (packet for port in ports for packet in _packets_from_other_host(port, paths))
-    is_dropped = paths.has_other_hosts and any(_reduced(chains, packet)[0] for packet in arriving)
-    # The last rule of a chain comes first, so that no command moves a rule whose number a later command names.
-    ordered = sorted(changed, key=lambda rule: (rule.chain, -rule.number))
-    exemption = f"iptables -I {CHAIN} {_FROM_OTHER_HOST}" if is_dropped else ""
-    return Review([changed[rule] for rule in ordered], exemption)
+Chains = dict[str, list[AdminRule]]
 
 
 def guarding_rule(listing: str, port: MeshPort, bridge: str, addrs: IPv4Network) -> str:
@@ -169,12 +114,12 @@ def guarding_rule(listing: str, port: MeshPort, bridge: str, addrs: IPv4Network)
     empty text if all clients pass. The container has one of ``addrs``, on the device ``bridge``. ``listing`` is
     the table ``filter`` as ``iptables -S`` prints it.
     """
-    chains = _chains_in(listing)
-    steps, matched = _reduced(chains, _Packet(port, "ORIGINAL", "NEW", bridge, addrs, port.target))
+    chains = chains_in(listing)
+    steps, matched = reduced(chains, MeshPacket(port, "ORIGINAL", "NEW", bridge, addrs, port.target))
     if not _drops_before_accepting(steps):
         return ""
-    rule = next(rule for rule in _in_order(chains, CHAIN, matched) if _may_drop(rule, chains))
-    return f"-A {rule.chain} {rule.text}"
+    rule = next(rule for rule in in_order(chains, CHAIN, matched) if _may_drop(rule, chains))
+    return rule.line
 
 
 def _drops_before_accepting(steps: Iterable[_Step]) -> bool:
@@ -199,7 +144,7 @@ def _certainly_accepts(step: _Step) -> bool:
     return step.action == ("-j", "ACCEPT")
 
 
-def _may_drop(rule: _Rule, chains: _Chains) -> bool:
+def _may_drop(rule: AdminRule, chains: Chains) -> bool:
     """Returns whether a rule's target is neither one of the chains nor known to be harmless."""
     return rule.target not in chains and rule.target not in _HARMLESS_TARGETS
 
@@ -217,95 +162,73 @@ def subnet_of(network: Mapping[str, Any]) -> IPv4Network:
 
 def rules_naming(listing: str, device: str) -> list[str]:
     """Returns the admin's rules that name a device, from the table ``filter`` as ``iptables -S`` prints it."""
-    chains, reached = _chains_in(listing), [CHAIN]
-    found = []
+    chains = chains_in(listing)
+    return [
+        rule.line
+        for chain in admins_chains(chains)
+        for rule in chains.get(chain, ())
+        if any(c.option in _DEVICE_OPTIONS and _is_named(device, c.value) for c in rule.conditions)
+    ]
+
+
+def admins_chains(chains: Chains) -> list[str]:
+    """Returns the names of DOCKER-USER and of the chains that it leads to."""
+    reached = [CHAIN]
     for chain in reached:
         for rule in chains.get(chain, ()):
             if rule.target in chains and rule.target not in reached:
                 reached.append(rule.target)
-            if any(c.option in _DEVICE_OPTIONS and _is_named(device, c.value) for c in rule.conditions):
-                found.append(f"-A {chain} {rule.text}")
-    return found
+    return reached
 
 
-def _chains_in(listing: str) -> _Chains:
+def chains_in(listing: str) -> Chains:
+    """Parses the table ``filter`` as ``iptables -S`` prints it. The chains of jails are left out, so that a jump
+    to a jail counts like any target that may drop a packet.
+    """
     return {
-        chain: [_parsed(chain, number, text) for number, text in enumerate(texts, 1)]
+        chain: [parsed_rule(chain, number, text) for number, text in enumerate(texts, 1)]
         for chain, texts in listed_table(lines_of(listing)).rules.items()
+        if not chain.startswith(JAIL_PREFIX)
     }
 
 
-def _parsed(chain: str, number: int, text: str) -> _Rule:
+def parsed_rule(chain: str, number: int, text: str) -> AdminRule:
+    """Parses a rule, whose ``text`` lacks the words ``-A CHAIN``."""
     words = words_of(text)
     end = next((at for at, word in enumerate(words) if word in ("-j", "-g")), len(words))
-    conditions: list[_Condition] = []
+    conditions: list[RuleCondition] = []
     extension, is_negated = "", False
     for word in words[:end]:
         if word.startswith("-") and not (conditions and conditions[-1][1:3] == ("--comment", "")):
-            conditions.append(_Condition(extension, word, "", is_negated))
+            conditions.append(RuleCondition(extension, word, "", is_negated))
         elif word != "!" and conditions:
             conditions[-1] = conditions[-1]._replace(value=f"{conditions[-1].value} {word}".strip())
             if conditions[-1].option == "-m":
                 extension = word
         is_negated = word == "!"
-    kept = (c for c in conditions if not (c.option == "-m" and c.value in _PLAIN_EXTENSIONS))
-    return _Rule(chain, number, text, tuple(kept), tuple(words[end:]))
+    kept = (c for c in conditions if not (c.option == "-m" and c.value in PLAIN_EXTENSIONS))
+    return AdminRule(chain, number, text, tuple(kept), tuple(words[end:]))
 
 
-def _packets_of_both_swarms(port: MeshPort, paths: MeshPaths) -> Iterator[tuple[_Packet, _Packet]]:
-    """Yields each kind of packet as the host that a client asks forwards it: in Docker Swarm, and in pyswarm."""
-    for direction, state in _PHASES:
-        before = _Packet(port, direction, state, paths.bridge, paths.sandbox, port.published)
-        after = before._replace(task_port=port.target, mark=ENTRY_MARK)
-        yield before, after._replace(addrs=paths.bridge_subnet)
-        yield before, after._replace(device=ENCRYPTED_DEVICE, addrs=paths.ingress_subnet)
-
-
-def _packets_from_other_host(port: MeshPort, paths: MeshPaths) -> Iterator[_Packet]:
-    """Yields each kind of packet as the task's host forwards it, which never learns the published port."""
-    seen = port._replace(published=port.target)
-    for direction, state in _PHASES:
-        yield _Packet(seen, direction, state, paths.bridge, paths.bridge_subnet, port.target, ORIGIN_MARK)
-
-
-def _causes(
-    chains: _Chains, pairs: Iterable[tuple[_Packet, _Packet]], known: Mapping[_Rule, ChangedRule]
-) -> Iterator[_Rule]:
-    """Yields the host's rules that match only one of a pair of packets, if the chains treat the two differently.
-    The ``known`` rules are left out.
-    """
-    for before, after in pairs:
-        (steps_before, rules_before), (steps_after, rules_after) = (
-            _reduced(chains, before),
-            _reduced(chains, after),
-        )
-        if steps_before == steps_after:
-            continue
-        for rule in _in_order(chains, CHAIN, rules_before | rules_after):
-            is_new = rule.number and rule not in known
-            if is_new and _open_conditions(rule, before) != _open_conditions(rule, after):
-                yield rule
-
-
-def _in_order(chains: _Chains, chain: str, chosen: set[_Rule]) -> Iterator[_Rule]:
+def in_order(chains: Chains, chain: str, chosen: set[AdminRule]) -> Iterator[AdminRule]:
     """Yields the ``chosen`` rules in the order in which a packet meets them."""
     for rule in chains.get(chain, ()):
         if rule in chosen:
             yield rule
-            yield from _in_order(chains, rule.target, chosen)
+            yield from in_order(chains, rule.target, chosen)
 
 
-def _reduced(chains: _Chains, packet: _Packet) -> tuple[tuple[_Step, ...], set[_Rule]]:
+def reduced(chains: Chains, packet: MeshPacket) -> tuple[tuple[_Step, ...], set[AdminRule]]:
     """Returns DOCKER-USER reduced for a packet, and the rules that the packet may match. The reduced chain is
     empty if the packet certainly passes.
     """
-    matched: set[_Rule] = set()
+    matched: set[AdminRule] = set()
 
     @cache
     def reduce(chain: str) -> tuple[_Step, ...]:
         steps: dict[_Step, None] = {}
         for rule in chains.get(chain, ()):
-            if (conditions := _open_conditions(rule, packet)) is None:
+            if (conditions := open_conditions(rule, packet)) is None:
                 continue
             inner = reduce(rule.target)
             may_drop = _may_drop(rule, chains) or any(step.may_drop for step in inner)
@@ -324,40 +247,41 @@ def _reduced(chains: _Chains, packet: _Packet) -> tuple[tuple[_Step, ...], set[_
     return tuple(steps), matched
 
 
-def _open_conditions(rule: _Rule, packet: _Packet) -> frozenset[str] | None:
+def open_conditions(rule: AdminRule, packet: MeshPacket) -> frozenset[str] | None:
     """Returns the conditions of a rule that cannot be decided for a packet, or None if the rule does not match."""
     found = set()
     for condition in rule.conditions:
-        is_met = _is_met(condition, packet)
-        if is_met is None and _looks_at_task(condition, packet.direction):
+        outcome = is_met(condition, packet)
+        if outcome is None and looks_at_task(condition, packet.direction):
             found.add(f"{condition} for {packet.addrs}:{packet.task_port}")
-        elif is_met is None:
+        elif outcome is None:
             found.add(str(condition))
-        elif is_met == condition.is_negated:
+        elif outcome == condition.is_negated:
             return None
     return frozenset(found)
 
 
-def _looks_at_task(condition: _Condition, direction: str) -> bool:
-    return condition.option in _TASK_OPTIONS[direction] or _is_opaque(condition, direction)
+def looks_at_task(condition: RuleCondition, direction: str) -> bool:
+    """Returns whether a condition depends on the task's device, address or port."""
+    return condition.option in _TASK_OPTIONS[direction] or is_opaque(condition, direction)
 
 
-def _is_opaque(condition: _Condition, direction: str) -> bool:
+def is_opaque(condition: RuleCondition, direction: str) -> bool:
     """Returns whether a condition looks at the task's end in a way that is not evaluated, as an ipset does."""
     is_destination_set = condition.option == "--match-set" and "dst" in condition.value.rpartition(" ")[2]
     return direction == "ORIGINAL" and (is_destination_set or condition.option in ("--ports", "--physdev-out"))
 
 
-def _is_met(condition: _Condition, packet: _Packet) -> bool | None:
+def is_met(condition: RuleCondition, packet: MeshPacket) -> bool | None:
     """Returns whether a packet meets a condition, whose negation is ignored. Returns None if that is unknown."""
     option, value = condition.option, condition.value
     try:
         if option in _TASK_OPTIONS[packet.direction]:
             if option in _DEVICE_OPTIONS:
                 return _is_named(packet.device, value)
-            return _has_port(value, packet.task_port) if option in _PORT_OPTIONS else _covers(value, packet.addrs)
+            return has_port(value, packet.task_port) if option in PORT_OPTIONS else _covers(value, packet.addrs)
         if option == "--ctorigdstport":
-            return _has_port(value, packet.port.published)
+            return has_port(value, packet.port.published)
         if option == "--mark" and condition.extension == "connmark":
             return _has_mark(value, packet.mark)
     except ValueError:
@@ -377,7 +301,8 @@ def _is_named(device: str, pattern: str) -> bool:
     return device.startswith(pattern[:-1]) if pattern.endswith("+") else device == pattern
 
 
-def _has_port(ranges: str, port: int) -> bool:
+def has_port(ranges: str, port: int) -> bool:
+    """Returns whether a list such as ``80,8000:8100`` has a port. Raises ValueError for any other text."""
     bounds = (item.partition(":") for item in ranges.split(","))
     return any(int(first) <= port <= int(last or first) for first, _, last in bounds)
 
@@ -400,63 +325,3 @@ def _covers(text: str, addrs: IPv4Network) -> bool | None:
     if last < addrs[0] or addrs[-1] < first:
         return False
     return True if first <= addrs[0] and addrs[-1] <= last else None
-
-
-def _equivalents(
-    rule: _Rule, differing: Sequence[tuple[_Packet, _Packet]], reaching: Sequence[tuple[_Packet, _Packet]]
-) -> list[str]:
-    """Returns the rules that match in both swarms what ``rule`` matches in Docker Swarm, if they are known.
-    ``differing`` has the pairs of packets that the rule tells apart, and ``reaching`` those that it may match in
-    Docker Swarm.
-    """
-    if any(_is_opaque(condition, "ORIGINAL") for condition in rule.conditions):
-        return []
-    # The rule itself stays for all other traffic, but must not match more of the mesh than before.
-    gained = [before for before, after in differing if _open_conditions(rule, after) is not None]
-    exclusions = list(dict.fromkeys(_exclusion(rule, before) for before in gained))
-    kept = " ".join((_spelled(rule.conditions), *exclusions, *rule.action)) if exclusions else rule.text
-    narrowed = _parsed(rule.chain, 0, kept)
-    lost = (before for before, after in reaching if _open_conditions(narrowed, after) is None)
-    return [*dict.fromkeys(_by_published_port(rule, before) for before in lost), kept]
-
-
-def _exclusion(rule: _Rule, before: _Packet) -> str:
-    """Returns a condition that keeps a rule from matching the packet in pyswarm, and changes nothing else."""
-    own = (c for c in rule.conditions if c.option in _PORT_OPTIONS and _looks_at_task(c, before.direction))
-    if any(_is_met(condition, before) == condition.is_negated for condition in own):
-        return f"-m conntrack ! --ctorigdstport {before.port.published}"
-    return _OUTSIDE_MESH
-
-
-def _by_published_port(rule: _Rule, packet: _Packet) -> str:
-    """Returns the rule for one port of the mesh and one direction, without its conditions on the task's end."""
-    kept = [c for c in rule.conditions if c.option != "-p" and not _looks_at_task(c, packet.direction)]
-    port = f"-m conntrack --ctstate DNAT --ctorigdstport {packet.port.published} --ctdir {packet.direction}"
-    return " ".join(filter(None, (f"-p {packet.port.protocol}", _spelled(kept), port, *rule.action)))
-
-
-def _spelled(conditions: Iterable[_Condition]) -> str:
-    """Returns conditions as the options of a rule."""
-    words = []
-    for condition in conditions:
-        if condition.extension in _PLAIN_EXTENSIONS and condition.option.startswith("--"):
-            words.append(f"-m {condition.extension}")
-        words.append(str(condition))
-    return " ".join(words)
-
-
-def _commands(rule: _Rule, texts: Sequence[str]) -> list[str]:
-    """Returns the commands that replace a rule with the rules in ``texts``, and none if ``texts`` is empty."""
-    added = [text for text in texts if text != rule.text]
-    commands = [f"-I {rule.chain} {number} {text}" for number, text in enumerate(added, rule.number)]
-    if texts and rule.text not in texts:
-        commands.append(f"-D {rule.chain} {rule.text}")
-    return [f"iptables {' '.join(map(_for_shell, words_of(command)))}" for command in commands]
-
-
-def _for_shell(word: str) -> str:
-    """Returns a word of a rule, which iptables may have quoted, as a shell needs it."""
-    if word == "!":
-        return word
-    is_quoted = len(word) > 1 and word[0] == word[-1] == '"'
-    return shlex.quote(re.sub(r"\\(.)", r"\1", word[1:-1]) if is_quoted else word)

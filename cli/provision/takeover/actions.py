@@ -40,7 +40,6 @@ _QUIET_S = 10.0
 #: How often a standalone container that fails after the switch is started.
 _CONTAINER_STARTS = 3
 _REPAIR = "Repair them, or scale them to 0"
-_HELPERS = json.dumps({"label": [HELPER]})
 
 
 def retried(what: str, action: Callable[[], object], timeout_s: float = RETRY_S) -> None:
@@ -146,11 +145,16 @@ def hold_volumes(journal: Journal, services: Iterable[MovedService]) -> None:
     journal.each(hold)
 
 
-def remove_helpers(machine: Machine) -> None:
-    """Removes the helping containers and their image from a host. The volumes stay."""
-    for container in machine.engine.get("/containers/json", all="1", filters=_HELPERS):
+def remove_containers(machine: Machine, label: str) -> None:
+    """Removes a host's containers that have a label, which is ``KEY`` or ``KEY=VALUE``. The volumes stay."""
+    for container in machine.engine.get("/containers/json", all="1", filters=json.dumps({"label": [label]})):
         with ignoring_status(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
             machine.engine.delete(f"/containers/{container['Id']}", force="1")
+
+
+def remove_helpers(machine: Machine) -> None:
+    """Removes the helping containers and their image from a host. The volumes stay."""
+    remove_containers(machine, HELPER)
     with ignoring_status(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
         machine.engine.delete(f"/images/{HELPER}", force="1")
 
@@ -227,7 +231,7 @@ def restart_failed(journal: Journal, attachments: Sequence[Attachment], *, in_py
         warnings: dict[str, str] = {}
 
         def failed() -> list[str]:
-            return [container_id for container_id in names if _has_failed(machine, container_id)]
+            return [container_id for container_id in names if has_failed(machine, container_id)]
 
         for _ in range(_CONTAINER_STARTS):
             if not (container_ids := failed()):
@@ -243,7 +247,7 @@ def restart_failed(journal: Journal, attachments: Sequence[Attachment], *, in_py
     warn(None, [warning for warnings in journal.each(work) for warning in warnings])
 
 
-def _has_failed(machine: Machine, container_id: str) -> bool:
+def has_failed(machine: Machine, container_id: str) -> bool:
     """Returns whether a container waits for its restart, or has ended with an error."""
     if (container := found(machine.engine, f"/containers/{container_id}/json")) is None:
         return False

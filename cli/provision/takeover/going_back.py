@@ -39,7 +39,7 @@ from pyswarm.cli.provision.takeover.record import (
 )
 from pyswarm.cli.provision.takeover.secrets import remove_reader
 from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
-from pyswarm.cli.provision.takeover.taking_over import pause_docker_swarm
+from pyswarm.cli.provision.takeover.taking_over import complete_repairs, pause_docker_swarm
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.common.text import abridged
@@ -86,8 +86,8 @@ class GoingBack:
         containers = [
             f"{host.hostname}/{container['Name'].lstrip('/')}"
             for host in hosts.values()
-            for container in host.standalone
-            if container["State"]["Running"] and record.has_reached(Step.LEAVE)
+            for container in host.running
+            if record.has_reached(Step.LEAVE)
         ]
         return Check(obstacles, changes, containers)
 
@@ -175,6 +175,7 @@ class GoingBack:
             services, attachments = now.services, now.attachments
         elif journal.record.has_reached(Step.START) and self._answers():
             actions.pause(journal, journal.swarm)
+        complete_repairs(journal)
         hosts = self._hosts()
         if (swarm := self._new_swarm()) is not None:
             services = self._services_in(swarm, hosts)
@@ -184,10 +185,7 @@ class GoingBack:
             known = before.attachments if journal.record.has_reached(Step.CONFIRM) else attachments
             attachments = merged_attachments(known, present)
             actions.hold_volumes(journal, services)
-        containers = {
-            node_id: tuple(container["Id"] for container in host.standalone if container["State"]["Running"])
-            for node_id, host in hosts.items()
-        }
+        containers = {node_id: tuple(each["Id"] for each in host.running) for node_id, host in hosts.items()}
         returning = Returning(services=services, attachments=attachments, containers=containers)
         journal.record = replace(journal.record, returning=returning)
 
@@ -314,13 +312,24 @@ class GoingBack:
         return ""
 
     def _start_containers(self, machine: Machine, member: Member) -> None:
-        """Starts the standalone containers that have stopped with their engine."""
-        for container_id in self._returning.containers.get(member.id, ()):
-            try:
-                with ignoring_status(HTTPStatus.NOT_FOUND):
-                    machine.engine.post(f"/containers/{container_id}/start")
-            except DaemonError as exc:
-                warn(None, [f"container {container_id[:12]} on {machine.hostname} does not start: {exc}"])
+        """Starts the standalone containers that have stopped with their engine, the oldest first. A container that
+        shares the network of another, or has a link to it, starts only once the other runs.
+        """
+        waiting = list(reversed(self._returning.containers.get(member.id, ())))
+        while True:
+            failures = {}
+            for container_id in waiting:
+                try:
+                    with ignoring_status(HTTPStatus.NOT_FOUND):
+                        machine.engine.post(f"/containers/{container_id}/start")
+                except DaemonError as exc:
+                    failures[container_id] = (
+                        f"container {container_id[:12]} on {machine.hostname} does not start: {exc}"
+                    )
+            if len(failures) in (0, len(waiting)):
+                break
+            waiting = list(failures)
+        warn(None, list(failures.values()))
 
     def _release(self) -> None:
         journal = self._journal

@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from datetime import datetime
-from ipaddress import IPv4Network, ip_network
+from ipaddress import IPv4Address, IPv4Network, ip_network
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from pyswarm.cli.provision.takeover.data import keepable_paths, named_volumes
 from pyswarm.cli.provision.takeover.record import (
     Attachment,
     Inventory,
+    LocalConnection,
     Member,
     MovedFile,
     MovedService,
@@ -41,7 +42,12 @@ HELPER = "pyswarm-move-in"
 EGRESS_NETWORK = "docker_gwbridge"
 MTU_OPTION = "com.docker.network.driver.mtu"
 _VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+_ETHERNET_MTU = 1500
 _VXLAN_BYTES = 50
+#: What IPsec adds to a packet of Docker Swarm, before the packet is padded to a multiple of four bytes.
+_ESP_BYTES = 26
+#: The fields of an endpoint that a user can set, besides its MAC address.
+_ENDPOINT_SETTINGS = ("Aliases", "DriverOpts", "GwPriority", "IPAMConfig", "Links")
 _ENDED = ("complete", "failed")
 
 
@@ -81,6 +87,8 @@ class HostContents(NamedTuple):
     #: The layers of the images that services name without a digest, and of those that tasks run, by name or ID.
     layers: Mapping[str, tuple[str, ...]] = {}
     api_version: str = ""
+    #: The names of the engine's own networks that are attachable.
+    attachable_networks: frozenset[str] = frozenset()
 
     @property
     def node_id(self) -> str:
@@ -88,10 +96,14 @@ class HostContents(NamedTuple):
         return str(self.info["Swarm"].get("NodeID") or "")
 
     @property
+    def running(self) -> list[Mapping[str, Any]]:
+        """The standalone containers that run."""
+        return [container for container in self.standalone if container["State"]["Running"]]
+
+    @property
     def removed_on_restart(self) -> list[str]:
         """The names of the running standalone containers that were started with ``--rm``."""
-        running = (container for container in self.standalone if container["State"]["Running"])
-        return [each["Name"].lstrip("/") for each in running if each["HostConfig"].get("AutoRemove")]
+        return [each["Name"].lstrip("/") for each in self.running if each["HostConfig"].get("AutoRemove")]
 
 
 class Survey(NamedTuple):
@@ -128,8 +140,7 @@ def make_inventory(survey: Survey, *, encrypted: bool) -> Inventory:
         (_member(node, hosts[node["ID"]]) for node in survey.nodes if node["ID"] in hosts),
         key=lambda member: (member.role != "manager", list(hosts).index(member.id)),
     )
-    mtus = [hosts[member.id].facts.mtus.get(member.addr, 0) for member in members]
-    room_bytes = min(filter(None, mtus), default=1500) - _VXLAN_BYTES
+    room_bytes = _room_bytes(members, hosts)
     routes = [route for host in hosts.values() for route in host.facts.routes]
     networks = [_network(network, routes, room_bytes, encrypted=encrypted) for network in survey.networks]
     files = [MovedFile("secret", file["ID"], without_keys(file["Spec"], ["Data"])) for file in survey.secrets]
@@ -145,6 +156,26 @@ def make_inventory(survey: Survey, *, encrypted: bool) -> Inventory:
         attachments=tuple(attachments_in(hosts, networks)),
         expires_at=min(filter(None, (host.facts.expires_at for host in hosts.values())), default=EPOCH),
     )
+
+
+def _room_bytes(members: Iterable[Member], hosts: Mapping[str, HostContents]) -> int:
+    """Returns the size of the largest packet that VXLAN carries between all hosts."""
+    mtus = [hosts[member.id].facts.mtus.get(member.addr, 0) for member in members]
+    return min(filter(None, mtus), default=_ETHERNET_MTU) - _VXLAN_BYTES
+
+
+def mtu_change(network: Network, survey: Survey, inventory: Inventory, *, encrypted: bool) -> tuple[int, int]:
+    """Returns the MTU that containers have on a network in Docker Swarm, and the MTU that they will have."""
+    options = network.get("Options") or {}
+    asked = options.get(MTU_OPTION, "")
+    before = (int(asked) if asked.isdecimal() and int(asked) else _ETHERNET_MTU) - _VXLAN_BYTES
+    if ENCRYPTED_OPTION in options:
+        before = (before - _ESP_BYTES) // 4 * 4
+    moved = next(spec for spec in inventory.networks if spec["Name"] == network["Name"])
+    if (kept := moved["Options"].get(MTU_OPTION, "")).isdecimal():
+        return before, int(kept)
+    room_bytes = min(_room_bytes(inventory.members, survey.by_node), _ETHERNET_MTU - _VXLAN_BYTES)
+    return before, room_bytes - (WIREGUARD_OVERHEAD_BYTES if encrypted or ENCRYPTED_OPTION in options else 0)
 
 
 def _member(node: Node, host: HostContents) -> Member:
@@ -313,7 +344,7 @@ def attachments_in(hosts: Mapping[str, HostContents], networks: Sequence[Network
     overlays = {spec["Name"]: spec for spec in networks}
     for node_id, host in hosts.items():
         for container in host.standalone:
-            endpoints = container["NetworkSettings"].get("Networks") or {}
+            endpoints = endpoints_of(container)
             has_other = bool(endpoints.keys() - overlays.keys() - {EGRESS_NETWORK})
             for name in sorted(endpoints.keys() & overlays.keys()):
                 endpoint = endpoints[name]
@@ -330,6 +361,40 @@ def attachments_in(hosts: Mapping[str, HostContents], networks: Sequence[Network
                     has_egress=not has_other and not overlays[name].get("Internal"),
                     was_running=container["State"]["Running"],
                 )
+
+
+def local_connections(host: HostContents) -> tuple[LocalConnection, ...]:
+    """Returns the connections that a host's engine cuts when it leaves Docker Swarm, in order of address."""
+    connections = [
+        LocalConnection(
+            container_id=container["Id"],
+            container_name=container["Name"].lstrip("/"),
+            network=network,
+            addr=endpoint.get("IPAddress") or "",
+            gateway=endpoint.get("Gateway") or "",
+            settings_json=json.dumps(_settings_of(endpoint)),
+        )
+        for container in host.running
+        for network, endpoint in endpoints_of(container).items()
+        if network in host.attachable_networks
+    ]
+    # A container that waits for its restart has no address, and must not take that of another container.
+    return tuple(sorted(connections, key=lambda c: (c.network, not c.addr, IPv4Address(c.addr or 0))))
+
+
+def endpoints_of(container: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Returns the endpoints of an inspected container, by the names of their networks."""
+    return container["NetworkSettings"].get("Networks") or {}
+
+
+def _settings_of(endpoint: Mapping[str, Any]) -> dict[str, Any]:
+    settings = {key: endpoint[key] for key in _ENDPOINT_SETTINGS if endpoint.get(key)}
+    # Engines before 28 derive the MAC address from the IP address. If such a MAC address were fixed, two
+    # containers could have it after a restart.
+    derived = "02:42:" + IPv4Address(endpoint.get("IPAddress") or 0).packed.hex(":")
+    if endpoint.get("MacAddress") != derived:
+        settings["MacAddress"] = endpoint.get("MacAddress")
+    return without_empty(settings)
 
 
 def merged_services(recorded: Iterable[MovedService], found: Iterable[MovedService]) -> tuple[MovedService, ...]:

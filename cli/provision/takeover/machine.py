@@ -164,6 +164,7 @@ class Machine(ABC):
     directory = DIRECTORY
     engine_url = "unix:///var/run/docker.sock"
     engine_config = "/etc/docker/daemon.json"
+    ufw_directory = "/etc/ufw"
     backups = "/var/backups/pyswarm"
 
     def __init__(self, name: str, hostname: str, engine: Engine, swarm: Client) -> None:

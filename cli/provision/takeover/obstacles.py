@@ -1,10 +1,11 @@
 """Finds everything that keeps a Docker Swarm from moving in, each with its remedy. Pure."""
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, timedelta
+from typing import Any
 
-from pyswarm.cli.api.types.objects import NetworkSpec, Service
+from pyswarm.cli.api.types.objects import NetworkSpec
 from pyswarm.cli.provision.takeover import rules
 from pyswarm.cli.provision.takeover.data import (
     has_data,
@@ -13,11 +14,11 @@ from pyswarm.cli.provision.takeover.data import (
     renumbered_slots,
     written_paths,
 )
-from pyswarm.cli.provision.takeover.inventory import HostContents, Survey, holders, is_job
+from pyswarm.cli.provision.takeover.inventory import HostContents, Survey, endpoints_of, holders, is_job
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.host_paths import why_left_out
-from pyswarm.common.docker.labels import TASK_ID_LABEL
+from pyswarm.common.docker.labels import NODE_ID_LABEL, TASK_ID_LABEL
 from pyswarm.common.network.resolver import RESOLVER_SOCKET_PORT
 from pyswarm.common.text import abridged
 
@@ -41,7 +42,7 @@ def needed_ports(inventory: Inventory) -> list[str]:
 
 def obstacles(survey: Survey, inventory: Inventory, now: datetime, prepared: Collection[str] = ()) -> list[str]:
     """Returns all obstacles. ``prepared`` has the hostnames on which an interrupted takeover holds its ports."""
-    found = [*node_obstacles(survey)]
+    found = [*node_obstacles(survey), *endangered_containers(survey)]
     for host in survey.by_node.values():
         texts = _of_host(host, () if host.hostname in prepared else needed_ports(inventory), now)
         found += (f"host {host.hostname}: {text}" for text in texts)
@@ -99,6 +100,33 @@ def node_obstacles(survey: Survey) -> Iterator[str]:
             )
         elif node["ID"] not in named:
             yield f"node {name} ({node['Status']['Addr']}) is not among the hosts: name all nodes of the swarm"
+
+
+def endangered_containers(survey: Survey) -> Iterator[str]:
+    """Yields an obstacle for each running standalone container to which its engine would do lasting harm when it
+    leaves Docker Swarm.
+    """
+    for host in survey.by_node.values():
+        for container in host.running:
+            name = container["Name"].lstrip("/")
+            if harm := _harm_to(container, host):
+                yield (
+                    f"container {name} on {host.hostname} {harm} when its engine leaves Docker Swarm: run "
+                    f"{quoted_command('docker stop', name)} there, and start the container after the takeover"
+                )
+
+
+def _harm_to(container: Mapping[str, Any], host: HostContents) -> str:
+    config = container["Config"]
+    # An image that was committed from a task's container gives its containers that label.
+    if (config.get("Labels") or {}).get(NODE_ID_LABEL) == host.node_id:
+        return f"has the label {NODE_ID_LABEL} of a task, and would be deleted"
+    # An engine that still shows this field ignores the MAC address in a request to connect a container.
+    fixed_mac = (config.get("MacAddress") or "").lower()
+    for network, endpoint in endpoints_of(container).items():
+        if fixed_mac and network in host.attachable_networks and endpoint.get("MacAddress") == fixed_mac:
+            return f"would lose its fixed MAC address on the attachable network {network}"
+    return ""
 
 
 def _of_host(host: HostContents, ports: Collection[str], now: datetime) -> Iterator[str]:
@@ -233,14 +261,8 @@ def work_in_progress(survey: Survey) -> Iterator[str]:
                 yield f"job {name} has not ended: wait for it, or run {quoted_command('docker service rm', name)}"
         elif state in ("updating", "rollback_started"):
             yield f"service {name} is being updated: wait until that has ended"
-        elif state in ("paused", "rollback_paused") and _has_old_tasks(service, survey):
+        elif state in ("paused", "rollback_paused") and rules.has_outdated_task(service, tasks, survey.nodes):
             yield (
                 f"service {name} has a paused update, and would start with the settings that have failed: "
                 f"complete the update, or run {quoted_command('docker service rollback', name)}"
             )
-
-
-def _has_old_tasks(service: Service, survey: Survey) -> bool:
-    container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
-    wanted = (t for t in survey.tasks if t["ServiceID"] == service["ID"] and t["DesiredState"] == "running")
-    return any(task["Spec"]["ContainerSpec"] != container for task in wanted)

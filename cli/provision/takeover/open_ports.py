@@ -1,13 +1,14 @@
 """Finds what would open a closed port in a takeover, or close an open port. Nothing here changes anything."""
 
-import base64
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 from typing import Any
 
 from pyswarm.cli.deploy.move_in import docker_user
-from pyswarm.cli.deploy.move_in.docker_user import ANY_SUBNET, MeshPaths, MeshPort, bridge_of, subnet_of
+from pyswarm.cli.deploy.move_in.docker_user import ANY_SUBNET, MeshPort, bridge_of, subnet_of
+from pyswarm.cli.provision.takeover.firewall.remedies import HostFirewall, read_firewall, rule_obstacles
+from pyswarm.cli.provision.takeover.firewall.review import MeshPaths
 from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, Survey
 from pyswarm.cli.provision.takeover.journal import on_each
 from pyswarm.cli.provision.takeover.machine import Machine
@@ -16,14 +17,7 @@ from pyswarm.cli.provision.takeover.survey import found
 from pyswarm.cli.specs.ipv6_ports import withheld_smtp_ports
 from pyswarm.common.command_lines import in_quotes, option, quoted_command
 from pyswarm.common.docker.labels import DUAL_STACK_LABEL, IPV4_ONLY_LABEL
-from pyswarm.common.text import abridged, escaped
-
-#: Prints the table ``filter``. Base64 keeps the line breaks and the bytes of the admin's comments.
-_LIST_RULES = f"""
-command -v iptables >/dev/null || exit 0
-rules=$(iptables -w 5 -S 2>/dev/null) || rules=$(iptables -w 5 -S {docker_user.CHAIN})
-printf %s "$rules" | base64
-"""
+from pyswarm.common.text import escaped
 
 
 def port_obstacles(machines: Sequence[Machine], survey: Survey, inventory: Inventory) -> list[str]:
@@ -33,8 +27,7 @@ def port_obstacles(machines: Sequence[Machine], survey: Survey, inventory: Inven
     def of_host(machine: Machine) -> list[str]:
         if (egress := found(machine.engine, f"/networks/{EGRESS_NETWORK}")) is None:
             return []
-        listing = base64.b64decode("".join(machine.run(_LIST_RULES))).decode(errors="replace")
-        texts = host_obstacles(listing, egress, hosts[machine.hostname].standalone, inventory)
+        texts = host_obstacles(read_firewall(machine), egress, hosts[machine.hostname].standalone, inventory)
         return [f"host {machine.hostname}: {text}" for text in texts]
 
     by_host = on_each([machine for machine in machines if machine.hostname in hosts], of_host)
@@ -42,32 +35,18 @@ def port_obstacles(machines: Sequence[Machine], survey: Survey, inventory: Inven
 
 
 def host_obstacles(
-    listing: str, egress: Mapping[str, Any], standalone: Iterable[Mapping[str, Any]], inventory: Inventory
+    firewall: HostFirewall,
+    egress: Mapping[str, Any],
+    standalone: Iterable[Mapping[str, Any]],
+    inventory: Inventory,
 ) -> Iterator[str]:
-    """Yields the obstacles of a host. ``listing`` has its rules as ``iptables -S`` prints them. ``egress`` is its
-    network ``docker_gwbridge``, and ``standalone`` its own containers, as the engine inspects them.
+    """Yields the obstacles of a host. ``egress`` is its network ``docker_gwbridge``, and ``standalone`` its
+    own containers, as the engine inspects them.
     """
     paths = _paths(egress, inventory)
-    review = docker_user.review(listing, _mesh_ports(inventory.services), paths)
-    for changed in review.changed:
-        ports = abridged([f"{port.published}/{port.protocol}" for port in changed.ports])
-        remedy = (
-            f"run {in_quotes('; '.join(changed.commands))}, which suits both swarms, and save the rules"
-            if changed.commands
-            else "add '-m conntrack ! --ctstate DNAT' to it, and match published ports with --ctorigdstport"
-        )
-        yield escaped(
-            f"the rule {in_quotes(changed.rule)} would change its meaning for {ports}, as it would see the task's "
-            f"address and port: {remedy}"
-        )
-    if review.exemption:
-        yield (
-            f"its chain {docker_user.CHAIN} might drop connections that another host has admitted, which Docker "
-            f"Swarm hides from it: run {in_quotes(review.exemption)} last, which suits both swarms, and save the "
-            "rules"
-        )
+    yield from rule_obstacles(firewall, _mesh_ports(inventory.services), paths)
     if paths.bridge not in docker_user.GUARDED_BRIDGES:
-        yield from _renaming_obstacles(listing, paths, standalone)
+        yield from _renaming_obstacles(firewall.listing, paths, standalone)
 
 
 def _renaming_obstacles(listing: str, paths: MeshPaths, standalone: Iterable[Mapping[str, Any]]) -> Iterator[str]:

@@ -1,9 +1,18 @@
 """Describes a takeover for its user: what moves, and what will behave differently. Pure."""
 
-from collections.abc import Iterator
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from pyswarm.cli.provision.takeover.data import data_of, has_data
-from pyswarm.cli.provision.takeover.inventory import MTU_OPTION, Survey, is_job, left_out_options
+from pyswarm.cli.provision.takeover.inventory import (
+    HostContents,
+    Survey,
+    is_job,
+    left_out_options,
+    local_connections,
+    mtu_change,
+)
 from pyswarm.cli.provision.takeover.record import MANAGER_PORT, Inventory, MovedService, ReplicaState
 from pyswarm.cli.provision.takeover.rules import allowed_nodes, parsed
 from pyswarm.common.docker.engine_socket import KEEP_LABEL, leads_to_swarm
@@ -50,8 +59,10 @@ def rows(inventory: Inventory) -> Iterator[list[str]]:
             yield [service.name, "(has no task)", ""]
 
 
-def differences(survey: Survey, inventory: Inventory) -> Iterator[str]:
-    """Yields a sentence for each thing that will behave differently."""
+def differences(survey: Survey, inventory: Inventory, *, encrypted: bool) -> Iterator[str]:
+    """Yields a sentence for each thing that will behave differently. ``encrypted`` says that the new swarm
+    encrypts all networks.
+    """
     services = inventory.services
     if tied := [service.name for service in services if _gets_tied(service, inventory)]:
         yield (
@@ -71,29 +82,75 @@ def differences(survey: Survey, inventory: Inventory) -> Iterator[str]:
             "stack deploy' honours it. It refuses such a file until you drop the address or close the port. These "
             f"services of stacks keep their ports open to everybody: {abridged(publishing)}."
         )
-    moved = {spec["Name"]: spec for spec in inventory.networks}
-    for network in survey.networks:
-        name = network["Name"]
-        if "IPAM" not in moved[name]:
-            yield f"Network {name} gets a new subnet, as a host has a route into the present one."
-        if MTU_OPTION in (network.get("Options") or {}) and MTU_OPTION not in moved[name]["Options"]:
-            yield f"Network {name} gets a smaller MTU, which fits into the tunnel between the hosts."
-        if options := left_out_options(network):
-            yield f"Network {name} moves in without these options: {abridged(options)}."
-    if containers := sorted({attached.container_name for attached in inventory.attachments}):
+    if meshed := [service.name for service in services if _is_in_mesh(service)]:
+        yield (
+            f"The tasks of {abridged(meshed)} will see their clients' real addresses instead of an address of the "
+            "ingress network. Check the settings that admit or trust clients by their address."
+        )
+    yield from _network_differences(survey, inventory, encrypted=encrypted)
+    if updated := sorted(service["Spec"]["Name"] for service in survey.services if service.get("PreviousSpec")):
+        yield (
+            "These services lose their previous settings, so 'service rollback' has no target until their next "
+            f"update: {abridged(updated)}."
+        )
+    if containers := sorted({each.container_name for each in inventory.attachments if each.was_running}):
         yield f"These containers keep running, but are cut off during the switch: {', '.join(containers)}."
+    for host in survey.by_node.values():
+        yield from _standalone_differences(host)
     if redirected := [service.name for service in services if _gets_swarm_socket(service)]:
         yield (
             f"In {', '.join(redirected)}, the mounted docker.sock leads to pyswarm. The label {KEEP_LABEL}=true "
             "gives a service its host's engine instead."
         )
-    for host in survey.hosts:
-        if names := host.removed_on_restart:
-            yield f"An undo is refused while {abridged(names)} on {host.hostname} runs, which has --rm."
     if any(service.running for service in services):
         yield "The last megabyte of each container's log is saved, and 'pyswarm service logs --since' shows it."
     if (inventory.swarm["Spec"].get("CAConfig") or {}).get("ExternalCAs"):
         yield "The new swarm has a CA of its own, and does not use the external one."
+
+
+def _network_differences(survey: Survey, inventory: Inventory, *, encrypted: bool) -> Iterator[str]:
+    moved = {spec["Name"]: spec for spec in inventory.networks}
+    by_mtus: dict[tuple[int, int], list[str]] = {}
+    for network in survey.networks:
+        name = network["Name"]
+        by_mtus.setdefault(mtu_change(network, survey, inventory, encrypted=encrypted), []).append(name)
+        if "IPAM" not in moved[name]:
+            yield f"Network {name} gets a new subnet, as a host has a route into the present one."
+        if options := left_out_options(network):
+            yield f"Network {name} moves in without these options: {abridged(options)}."
+    for (before, after), names in by_mtus.items():
+        if after < before:
+            yield (
+                f"The MTU falls from {before} to {after}, which fits into the tunnel between the hosts, on these "
+                f"networks: {abridged(sorted(names))}."
+            )
+
+
+def _standalone_differences(host: HostContents) -> Iterator[str]:
+    """Yields what the switch and an undo do to a host's containers, apart from their overlay networks."""
+    cut = {connection.container_id for connection in local_connections(host)}
+    running = dict(sorted((container["Name"].lstrip("/"), container) for container in host.running))
+    if names := [name for name, container in running.items() if container["Id"] in cut]:
+        yield (
+            f"On {host.hostname}, these containers keep running, but lose their attachable local networks for "
+            f"some seconds, and their interfaces may get other names and MAC addresses: {', '.join(names)}."
+        )
+    if names := [name for name in names if _has_chosen_port(running[name])]:
+        yield f"On {host.hostname}, the engine chooses new numbers for the random ports of {', '.join(names)}."
+    if running:
+        yield f"An undo restarts the engine of {host.hostname}, and with it {abridged(list(running))}."
+    if names := host.removed_on_restart:
+        yield f"An undo is refused while {abridged(names)} on {host.hostname} runs, which has --rm."
+
+
+def _has_chosen_port(container: Mapping[str, Any]) -> bool:
+    """Returns whether a container publishes a port under a number that its settings do not name."""
+
+    def numbers(ports: Mapping[str, Any] | None) -> set[str]:
+        return {binding["HostPort"] for bindings in (ports or {}).values() for binding in bindings or ()}
+
+    asked = numbers(container["HostConfig"].get("PortBindings"))
+    return bool(numbers(container["NetworkSettings"].get("Ports")) - asked)
 
 
 def firewall_ports(inventory: Inventory, *, encrypted: bool) -> str:
@@ -113,6 +170,10 @@ def _gets_tied(service: MovedService, inventory: Inventory) -> bool:
 def _publishes_in_stack(service: MovedService) -> bool:
     spec = service.spec
     return STACK_LABEL in (spec.get("Labels") or {}) and bool((spec.get("EndpointSpec") or {}).get("Ports"))
+
+
+def _is_in_mesh(service: MovedService) -> bool:
+    return any(port.get("PublishMode", "ingress") == "ingress" for port in json.loads(service.ports_json))
 
 
 def _gets_swarm_socket(service: MovedService) -> bool:

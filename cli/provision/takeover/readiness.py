@@ -27,7 +27,8 @@ from pyswarm.common.types.status import ReplicaHealth
 #: A host takes some seconds to report that a port of Docker Swarm's task is free.
 UNPLACED_S = 15.0
 MAX_FAILED_STARTS = 3
-_MAX_REASON_CHARS = 200
+#: The engine names the cause of a failed start last, after several hundred characters of paths and context.
+_MAX_REASON_CHARS = 2000
 
 
 class Lack(NamedTuple):

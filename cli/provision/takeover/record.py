@@ -157,6 +157,18 @@ class Attachment(Struct, frozen=True, kw_only=True):
     was_running: bool = False
 
 
+class LocalConnection(Struct, frozen=True, kw_only=True):
+    """A running standalone container's connection to a local network that is attachable."""
+
+    container_id: str
+    container_name: str
+    network: str
+    addr: str = ""
+    gateway: str = ""
+    #: What the user has set for the connection, as the ``EndpointConfig`` of a request.
+    settings_json: str = "{}"
+
+
 class Inventory(Struct, frozen=True, kw_only=True):
     """All that moves, except for the content of secrets and configs."""
 
@@ -205,7 +217,7 @@ class Returning(Struct, frozen=True, kw_only=True):
 
     services: tuple[MovedService, ...] = ()
     attachments: tuple[Attachment, ...] = ()
-    #: The IDs of the running standalone containers, by the ID of their node.
+    #: The IDs of the running standalone containers, the newest first, by the ID of their node.
     containers: dict[str, tuple[str, ...]] = {}
 
 
@@ -222,6 +234,8 @@ class Record(Struct, frozen=True, kw_only=True):
     baseline: dict[str, dict[str, str]] = {}
     #: The ports that answered from another host right before the switch.
     answering: tuple[TcpPort, ...] = ()
+    #: The connections that the engines cut when they leave Docker Swarm, by the ID of their node.
+    local_connections: dict[str, tuple[LocalConnection, ...]] = {}
     returning: Returning | None = None
 
     @property

@@ -4,14 +4,16 @@ This is the only module of the client that imports those components. What it imp
 that the client has on every system.
 """
 
+import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime
 from functools import lru_cache
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.cli.api.types.objects import NetworkSpec
+from pyswarm.cli.api.types.objects import NetworkSpec, Node, Service, Task
 from pyswarm.cli.provision.takeover.record import Member, MovedFile, MovedService
 from pyswarm.common import types
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
@@ -28,6 +30,7 @@ from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
+from pyswarm.manager.tasks.template_match import matches_template
 
 
 def parsed(service: MovedService) -> types.ServiceSpec:
@@ -70,7 +73,7 @@ def _refusal(check: Callable[[], None]) -> str:
 def allowed_nodes(service: MovedService, members: Iterable[Member]) -> set[str]:
     """Returns the IDs of the nodes that meet the service's constraints."""
     required = constraints.readable(parsed(service).task_template.placement.constraints)
-    return {member.id for member in members if constraints.fits(required, _node(member))}
+    return {member.id for member in members if constraints.fits(required, _node(member.node, member.addr))}
 
 
 def placement_refusals(
@@ -81,7 +84,7 @@ def placement_refusals(
     ``replicas`` has a service once for each of its replicas that run on the node. ``info`` is the answer of the
     node's engine to ``GET /info``, and ``api_version`` is the version of that engine's API.
     """
-    node = _node(member)
+    node = _node(member.node, member.addr)
     of_engine = description(info, hostname=node.description.hostname, api_version=api_version)
     described = with_format(with_lacking(of_engine, reported_as_lacking(info)), NEWEST_FORMAT)
     ready = types.NodeStatus(state=types.NodeState.READY, addr=member.addr)
@@ -96,16 +99,42 @@ def placement_refusals(
             yield service, refusal(requirements.engine, described) or failed.explain(1)
 
 
-def _node(member: Member) -> types.Node:
-    described = member.node["Description"]
+def has_outdated_task(service: Service, tasks: Iterable[Task], nodes: Iterable[Node]) -> bool:
+    """Returns whether an update would replace one of the service's ``tasks`` that Docker Swarm wants to run."""
+    spec = service["Spec"]
+    template = _parsed(json.dumps(spec)).task_template
+    # The API does not show a task's ports. A task that is older than the update has those of the previous spec.
+    ports, former_ports = (
+        (each.get("EndpointSpec") or {}).get("Ports") or [] for each in (spec, service.get("PreviousSpec") or spec)
+    )
+    started_at = datetime.fromisoformat(service["UpdateStatus"]["StartedAt"])
+    by_id = {
+        node["ID"]: _node(node, node["Status"]["Addr"]) for node in nodes if node["Description"].get("Hostname")
+    }
+
+    def is_outdated(task: Task) -> bool:
+        if ports != former_ports and datetime.fromisoformat(task["CreatedAt"]) < started_at:
+            return True
+        own = _parsed(json.dumps({**spec, "TaskTemplate": task["Spec"]})).task_template
+        return not matches_template(
+            template,
+            types.Task(id=task["ID"], service_id=service["ID"], spec=own),
+            by_id.get(task.get("NodeID", "")),
+        )
+
+    return any(is_outdated(task) for task in tasks if task["DesiredState"] == "running")
+
+
+def _node(node: Node, addr: str) -> types.Node:
+    described = node["Description"]
     fields = {
-        "ID": member.id,
-        "Spec": {"Role": member.role, "Labels": member.node["Spec"].get("Labels") or {}},
+        "ID": node["ID"],
+        "Spec": {"Role": node["Spec"]["Role"], "Labels": node["Spec"].get("Labels") or {}},
         "Description": {
             "Hostname": described["Hostname"],
             "Platform": described.get("Platform") or {},
             "Engine": {"Labels": (described.get("Engine") or {}).get("Labels") or {}},
         },
-        "Status": {"Addr": member.addr},
+        "Status": {"Addr": addr},
     }
     return msgspec.convert(fields, types.Node)

@@ -40,16 +40,28 @@ class Logins(NamedTuple):
 def contents_of(machine: Machine) -> HostContents:
     """Returns what a host and its engine have."""
     engine = machine.engine
-    info, tasks = engine.get("/info"), []
-    standalone: list[Any] = []
+    info = engine.get("/info")
+    local_networks = (network for network in engine.get("/networks") if network["Scope"] == "local")
+    return HostContents(
+        machine.hostname,
+        info,
+        machine.facts(info["DockerRootDir"]),
+        tasks=list(filter(is_task_container, engine.get("/containers/json", all="1"))),
+        standalone=standalone_containers(engine),
+        volumes=frozenset(volume["Name"] for volume in engine.get("/volumes")["Volumes"] or ()),
+        attachable_networks=frozenset(network["Name"] for network in local_networks if network["Attachable"]),
+    )
+
+
+def standalone_containers(engine: Engine) -> list[Any]:
+    """Returns the containers that belong to neither swarm as the engine inspects them, the newest first."""
+    inspected = []
     for listed in engine.get("/containers/json", all="1"):
         name, labels = "".join(listed["Names"][:1]).lstrip("/"), listed.get("Labels") or {}
-        if is_task_container(listed):
-            tasks.append(listed)
-        elif HELPER not in labels and not is_keeper(name, labels) and not is_of_drill(name, labels):
-            standalone += filter(None, [found(engine, f"/containers/{listed['Id']}/json")])
-    volumes = frozenset(volume["Name"] for volume in engine.get("/volumes")["Volumes"] or ())
-    return HostContents(machine.hostname, info, machine.facts(info["DockerRootDir"]), tasks, standalone, volumes)
+        is_helper = HELPER in labels or is_keeper(name, labels) or is_of_drill(name, labels)
+        if not is_helper and not is_task_container(listed):
+            inspected.append(found(engine, f"/containers/{listed['Id']}/json"))
+    return list(filter(None, inspected))
 
 
 def found(api: Api, path: str) -> Any:

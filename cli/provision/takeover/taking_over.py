@@ -19,18 +19,24 @@ from msgspec.structs import replace
 from pyswarm.cli.api.types.objects import NodeSpec, SwarmSpec
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision import health
-from pyswarm.cli.provision.takeover import actions, answers, plan
+from pyswarm.cli.provision.takeover import actions, answers, plan, standalone
 from pyswarm.cli.provision.takeover.data import has_data, kept_paths
 from pyswarm.cli.provision.takeover.inventory import (
     EGRESS_NETWORK,
     differences,
+    local_connections,
     make_inventory,
     merged_attachments,
     merged_services,
 )
 from pyswarm.cli.provision.takeover.journal import Journal
 from pyswarm.cli.provision.takeover.machine import Machine
-from pyswarm.cli.provision.takeover.obstacles import node_obstacles, obstacles, work_in_progress
+from pyswarm.cli.provision.takeover.obstacles import (
+    endangered_containers,
+    node_obstacles,
+    obstacles,
+    work_in_progress,
+)
 from pyswarm.cli.provision.takeover.older_records import lacks_baseline, with_baseline
 from pyswarm.cli.provision.takeover.open_ports import port_obstacles
 from pyswarm.cli.provision.takeover.record import (
@@ -49,6 +55,7 @@ from pyswarm.cli.provision.takeover.record import (
 from pyswarm.cli.provision.takeover.saved_logs import save_logs
 from pyswarm.cli.provision.takeover.secrets import read_secrets
 from pyswarm.cli.provision.takeover.survey import (
+    contents_of,
     find_logins,
     found,
     survey_docker_swarm,
@@ -97,7 +104,7 @@ def check(machines: Sequence[Machine], before: Record | None, *, encrypted: bool
     logins = find_logins(docker, map(_image_of, inventory.services))
     prepared = [member.hostname for member in before.inventory.members] if before and is_open(before) else []
     shown = replace(inventory, services=without_empty_volumes(inventory.services, by_node))
-    notes = [*plan.differences(survey, shown), *logins.notes]
+    notes = [*plan.differences(survey, shown, encrypted=encrypted), *logins.notes]
     lines = [plan.summary(shown), "", *table(list(plan.rows(shown))).splitlines(), ""]
     lines += ["What will be different:", *(f"- {text}" for text in notes), ""] if notes else []
     lines += [
@@ -143,7 +150,7 @@ def pause_docker_swarm(journal: Journal) -> tuple[Inventory, list[str]]:
         services = merged_services(before.services, now.services)
         now = replace(now, services=services, attachments=merged_attachments(before.attachments, now.attachments))
     actions.hold_volumes(journal, now.services)
-    return now, [*node_obstacles(survey), *work_in_progress(survey)]
+    return now, [*node_obstacles(survey), *endangered_containers(survey), *work_in_progress(survey)]
 
 
 class TakingOver:
@@ -297,8 +304,26 @@ class TakingOver:
         self._journal.each(lambda machine, member: machine.save_state(member.data_root))
 
     def _leave(self) -> None:
-        self._journal.each(lambda machine, _: _leave_docker_swarm(machine))
-        actions.require_no_task(self._journal)
+        journal = self._journal
+        self._record_local_connections()
+
+        def leave(machine: Machine, member: Member) -> None:
+            machine.leave_docker_swarm()
+            _repair_standalone(journal, machine, member)
+            _remove_overlay_networks(machine)
+
+        journal.each(leave)
+        actions.require_no_task(journal)
+
+    def _record_local_connections(self) -> None:
+        """Records the connections that the engines will cut. A host that has left keeps its recorded ones."""
+        journal = self._journal
+        recorded = journal.record.local_connections
+        hosts = [host for host in journal.each(lambda machine, _: contents_of(machine)) if host.node_id]
+        present = {host.node_id: local_connections(host) for host in hosts}
+        if any(connections != recorded.get(node_id, ()) for node_id, connections in present.items()):
+            journal.record = replace(journal.record, local_connections=recorded | present)
+            journal.run([Step.LEAVE], {})
 
     def _start(self) -> None:
         journal = self._journal
@@ -396,10 +421,24 @@ def _require_outside_docker_swarm(machine: Machine) -> None:
         raise CliError("its engine is in Docker Swarm again, and the two swarms must not share data")
 
 
-def _leave_docker_swarm(machine: Machine) -> None:
-    """Makes an engine leave Docker Swarm, and removes what it sometimes leaves behind of the overlay networks."""
+def _repair_standalone(journal: Journal, machine: Machine, member: Member) -> None:
+    warn(None, standalone.repair(machine, journal.record.local_connections.get(member.id, ())))
+
+
+def complete_repairs(journal: Journal) -> None:
+    """Repairs the standalone containers of the hosts that have left Docker Swarm for an interrupted command."""
+
+    def repair(machine: Machine, member: Member) -> None:
+        if not _is_in_docker_swarm(machine):
+            _repair_standalone(journal, machine, member)
+
+    if journal.record.reached is Step.LEAVE:
+        journal.each(repair)
+
+
+def _remove_overlay_networks(machine: Machine) -> None:
+    """Removes what an engine that has left Docker Swarm sometimes keeps of the overlay networks."""
     engine = machine.engine
-    machine.leave_docker_swarm()
     leftovers = [network["Id"] for network in engine.get("/networks") if network["Driver"] == "overlay"]
     for ref in (*leftovers, EGRESS_NETWORK):
         endpoints = ((found(engine, f"/networks/{ref}") or {}).get("Containers") or {}).items()

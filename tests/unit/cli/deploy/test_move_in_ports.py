@@ -87,6 +87,11 @@ def test_rules_that_let_everybody_reach_the_port_are_no_obstacle(rules: tuple[st
     assert refusal(rules, PORT) == ""
 
 
+def test_a_jail_guards_a_port_also_while_nobody_is_banned() -> None:
+    jump = "DOCKER-USER -p tcp -m multiport --dports 5432 -j f2b-db"
+    assert f"as with the rule '-A {jump}'" in refusal((jump, "f2b-db -j RETURN"), PORT)
+
+
 def test_a_port_whose_number_the_engine_has_chosen_is_guarded_too() -> None:
     rule = "DOCKER-USER -p tcp -m conntrack --ctorigdstport 15000:16000 -j DROP"
     assert "guards the port 5432/tcp" in refusal((rule,), "ports: ['5432']")

@@ -47,7 +47,7 @@ def test_a_sound_swarm_has_no_obstacle_and_its_plan_shows_the_data() -> None:
         ["shards.1", "h2", "s1"],
     ]
     assert "wait for it, instead of starting empty on another: db, shards" in next(
-        plan.differences(surveyed(), inventory)
+        plan.differences(surveyed(), inventory, encrypted=True)
     )
 
 
@@ -95,7 +95,7 @@ def mounting(mount: dict[str, Any], count: int = 1, **container: Any) -> dict[st
 
 
 def notes_of(survey: Survey) -> str:
-    return "\n".join(plan.differences(survey, make_inventory(survey, encrypted=True)))
+    return "\n".join(plan.differences(survey, make_inventory(survey, encrypted=True), encrypted=True))
 
 
 def test_a_network_moves_in_without_the_options_that_had_no_effect() -> None:
@@ -154,6 +154,7 @@ def test_a_service_with_data_must_run_the_image_that_the_swarm_would_take() -> N
 
 def test_the_plan_names_the_socket_and_what_would_block_an_undo() -> None:
     tool = {"Name": "/tool", "State": {"Running": True}, "HostConfig": {"AutoRemove": True}, "NetworkSettings": {}}
+    tool["Id"] = "c1"
     survey = surveyed(services=[mounting({"Type": "bind", "Source": "/var/run/docker.sock"})])
     notes = notes_of(with_hosts(survey, "h2", standalone=[tool]))
     assert "In db, the mounted docker.sock leads to pyswarm. The label pyswarm.engine-socket=true" in notes
@@ -307,3 +308,66 @@ def test_the_inventory_has_the_virtual_ips_by_network() -> None:
     web["Endpoint"] = {"VirtualIPs": [{"NetworkID": "n1", "Addr": "10.0.1.5/24"}, {"NetworkID": "n2"}]}
     survey = surveyed(services=[web], network_names={"n1": "front", "n2": "host"})
     assert make_inventory(survey, encrypted=True).services[0].virtual_ips == {"front": "10.0.1.5"}
+
+
+def paused_update(template: dict[str, Any], created_at: str = "2026-01-01T00:00:00Z", **spec: Any) -> str:
+    """Returns the obstacles if an update of db to these settings is paused, and a task has the former template."""
+    db, survey = service("db"), surveyed()
+    former = service("db")["Spec"]
+    db["Spec"] |= {"TaskTemplate": former["TaskTemplate"] | template, **spec}
+    db |= {"PreviousSpec": former, "UpdateStatus": {"State": "paused", "StartedAt": "2026-01-02T00:00:00Z"}}
+    tasks: Any = [{**task, "Spec": former["TaskTemplate"], "CreatedAt": created_at} for task in survey.tasks]
+    return obstacles_of(surveyed(services=[db], tasks=tasks))
+
+
+@pytest.mark.parametrize(
+    "template",
+    [
+        {"ContainerSpec": {"Image": "newer"}},
+        {"LogDriver": {"Name": "syslog"}},
+        {"Resources": {"Limits": {"MemoryBytes": 2**23}}},
+        {"Networks": [{"Target": "back"}]},
+        {"RestartPolicy": {"Condition": "none"}},
+        {"Placement": {"Constraints": ["node.hostname==h1"]}},
+        {"ForceUpdate": 1},
+    ],
+)
+def test_a_paused_update_is_an_obstacle_whatever_it_has_changed(template: dict[str, Any]) -> None:
+    assert "service db has a paused update" in paused_update(template)
+
+
+def test_a_paused_update_of_ports_is_an_obstacle_while_an_older_task_runs() -> None:
+    ports = {"Ports": [{"TargetPort": 80, "PublishedPort": 8080, "PublishMode": "host"}]}
+    assert "service db has a paused update" in paused_update({}, EndpointSpec=ports)
+    assert not paused_update({}, "2026-01-03T00:00:00Z", EndpointSpec=ports)
+
+
+def test_a_paused_update_that_would_replace_no_task_is_no_obstacle() -> None:
+    assert not paused_update({"Placement": {"Constraints": ["node.hostname==h3"]}}, Labels={"new": "label"})
+
+
+def test_the_plan_names_real_addresses_and_lost_rollback_targets() -> None:
+    web, direct = service("web"), service("direct")
+    web["Endpoint"] = {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}
+    direct["Endpoint"] = {"Ports": [{"TargetPort": 80, "PublishedPort": 81, "PublishMode": "host"}]}
+    direct["PreviousSpec"] = direct["Spec"]
+    notes = notes_of(surveyed(services=[web, direct]))
+    assert "The tasks of web will see their clients' real addresses" in notes
+    assert "'service rollback' has no target until their next update: direct." in notes
+
+
+@pytest.mark.parametrize(
+    ("options", "encrypted", "change"),
+    [
+        ({}, True, "1450 to 1370"),
+        ({}, False, ""),
+        ({"encrypted": ""}, False, "1424 to 1370"),
+        ({"com.docker.network.driver.mtu": "1200"}, True, ""),
+        ({"com.docker.network.driver.mtu": "9000"}, False, "8950 to 1450"),
+    ],
+)
+def test_the_plan_says_how_far_the_mtu_falls(options: dict[str, str], encrypted: bool, change: str) -> None:
+    survey = surveyed(networks=[{"Id": "n1", "Name": "back", "Driver": "overlay", "Options": options}])
+    notes = plan.differences(survey, make_inventory(survey, encrypted=encrypted), encrypted=encrypted)
+    said = [note.partition(",")[0] for note in notes if "MTU" in note]
+    assert said == ([f"The MTU falls from {change}"] if change else [])

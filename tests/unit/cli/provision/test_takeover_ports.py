@@ -9,7 +9,9 @@ from typing import Any
 import pytest
 from support.takeover_model import Site, service
 
-from pyswarm.cli.deploy.move_in.docker_user import MeshPaths, MeshPort, Review, review
+from pyswarm.cli.deploy.move_in.docker_user import MeshPort
+from pyswarm.cli.provision.takeover.firewall.remedies import HostFirewall, rule_obstacles
+from pyswarm.cli.provision.takeover.firewall.review import MeshPaths, Review, review
 from pyswarm.cli.provision.takeover.inventory import make_inventory
 from pyswarm.cli.provision.takeover.open_ports import host_obstacles, smtp_obstacles
 from pyswarm.cli.provision.takeover.record import Inventory
@@ -36,7 +38,8 @@ def listing(rules: Sequence[str]) -> str:
 
 
 def commands_of(found: Review) -> list[str]:
-    return [*(command for rule in found.changed for command in rule.commands), *filter(None, [found.exemption])]
+    exemptions = [f"iptables -I DOCKER-USER {found.exemption}"] if found.exemption else []
+    return [*(command for rule in found.changed for command in rule.commands), *exemptions]
 
 
 def after(commands: Sequence[str], rules: Sequence[str]) -> list[str]:
@@ -164,7 +167,7 @@ def publishing(port: dict[str, Any], labels: dict[str, str] | None = None) -> In
 def obstacles_with(rule: str, options: dict[str, str], standalone: Sequence[Any] = ()) -> str:
     egress = {"Id": "0123456789abcdef", "Options": options, "IPAM": {"Config": [{"Subnet": "172.18.0.0/16"}]}}
     inventory = publishing({"PublishedPort": 8080, "TargetPort": 80})
-    return "\n".join(host_obstacles(listing([rule]), egress, standalone, inventory))
+    return "\n".join(host_obstacles(HostFirewall(listing([rule])), egress, standalone, inventory))
 
 
 def test_a_set_of_destinations_is_an_obstacle_until_it_leaves_published_ports_alone() -> None:
@@ -190,3 +193,88 @@ def test_port_25_in_mode_host_needs_a_label_that_decides_on_ipv6() -> None:
     for label in ("dual-stack", "ipv4-only"):
         assert not list(smtp_obstacles(publishing(port, {f"pyswarm.compose.{label}": "25"}).services))
     assert not list(smtp_obstacles(publishing({**port, "PublishMode": "ingress"}).services))
+
+
+#: A line of ``fail2ban-client -d`` for a jail that has the action iptables-multiport, without the other settings.
+JAIL_DUMP = (
+    "['multi-set', 'web', 'action', 'iptables-multiport', [['actionstart', \"for proto in $(echo 'tcp'); do\\n"
+    '{ <iptables> -I DOCKER-USER -p $proto -m multiport --dports https,8080 -j f2b-own; }\\ndone"], '
+    "['protocol', 'tcp'], ['name', 'own']]]"
+)
+JAIL = ("DOCKER-USER -p tcp -m multiport --dports 443,8080 -j f2b-own", "f2b-own -j RETURN")
+AFTER_RULES = {"DOCKER-USER": "/etc/ufw/after.rules"}
+
+
+def firewall_obstacles(rules: Sequence[str], ports: Sequence[MeshPort] = PORTS, **programs: Any) -> list[str]:
+    return list(rule_obstacles(HostFirewall(listing(rules), **programs), ports, PATHS))
+
+
+@pytest.mark.parametrize(
+    ("rules", "dump", "name"),
+    [
+        (JAIL, "", "own"),
+        ((JAIL[0], "f2b-own -s 192.0.2.7/32 -j REJECT", JAIL[1]), "", "own"),
+        ((JAIL[0].replace("-j f2b-own", "-m set --match-set f2b-own src -j REJECT"),), "", "own"),
+        ((), JAIL_DUMP, "web"),
+        (JAIL, f"['set', 'no jail']\n{JAIL_DUMP}", "web"),
+    ],
+)
+def test_a_jail_needs_the_tasks_port_whether_or_not_it_has_banned(
+    rules: Sequence[str], dump: str, name: str
+) -> None:
+    (found,) = firewall_obstacles(rules, jails_dump=dump)
+    assert f"jail {name} would miss 8080/tcp" in found
+    assert "set 'port = 443,8080,80'" in found
+    assert found.endswith(f"run 'fail2ban-client restart {name}'")
+    mended = [rule.replace("8080", "8080,80") for rule in rules]
+    assert not firewall_obstacles(mended, jails_dump=dump.replace("8080", "8080,80"))
+
+
+def test_a_jail_that_no_published_port_passes_is_no_obstacle() -> None:
+    assert not firewall_obstacles((), jails_dump=JAIL_DUMP.replace("DOCKER-USER", "INPUT"))
+    assert not firewall_obstacles(("DOCKER-USER -p tcp -j f2b-all", "f2b-all -s 192.0.2.7/32 -j REJECT"))
+
+
+def test_a_jails_remedy_is_one_that_its_action_takes() -> None:
+    chained = [MeshPort("tcp", 8080, 80), MeshPort("tcp", 80, 3000)]
+    assert "'port = 443,8080,80,3000'" in firewall_obstacles(JAIL, chained)[0]
+    assert "'banaction = iptables-allports'" in firewall_obstacles(["DOCKER-USER -p tcp --dport 8080 -j f2b-a"])[0]
+
+
+def test_a_rule_that_lets_clients_past_an_empty_jail_counts() -> None:
+    (found,) = firewall_obstacles(
+        ("DOCKER-USER -p tcp -m tcp --dport 15432 -j RETURN", "DOCKER-USER -j f2b-own", JAIL[1])
+    )
+    assert "would change its meaning for 15432/tcp" in found
+
+
+def test_ufws_own_rules_get_a_detour_in_its_file_that_keeps_their_order() -> None:
+    jump = "DOCKER-USER -i eth0 -j ufw-user-forward"
+    own = (
+        "ufw-user-forward -s 192.0.2.7/32 -j DROP",
+        "ufw-user-forward -p tcp -m tcp --dport 8080 -j ACCEPT",
+        "ufw-user-forward -p tcp -m tcp --dport 5432 -j ACCEPT",
+    )
+    rules = (ESTABLISHED, jump, DROP_OTHERS, *own)
+    (changed,) = review(listing(rules), PORTS, PATHS).changed
+    assert changed.lines == [
+        ":mesh-ports - [0:0]",
+        f"-A mesh-ports -p tcp -s 192.0.2.7/32 {by_port(15432, 'DROP')}",
+        f"-A mesh-ports -p tcp {by_port(15432, 'RETURN')}",
+        f"-A mesh-ports -p tcp -s 192.0.2.7/32 {by_port(8080, 'DROP')}",
+        f"-A mesh-ports -p tcp {by_port(8080, 'ACCEPT')}",
+        "-A mesh-ports -j ufw-user-forward",
+        "-A DOCKER-USER -i eth0 -j mesh-ports",
+    ]
+    (found,) = firewall_obstacles(rules, ufw_files=AFTER_RULES)
+    assert "in /etc/ufw/after.rules, replace it with the lines ':mesh-ports - [0:0]', '-A mesh-ports" in found
+    assert "run 'ufw reload'" in found
+    assert "iptables" not in found
+    assert not firewall_obstacles((ESTABLISHED, *(line[3:] for line in changed.lines[1:]), DROP_OTHERS, *own))
+
+
+def test_a_reload_of_ufw_is_followed_by_a_restart_of_the_jails_that_it_empties() -> None:
+    rules = ["DOCKER-USER -s 198.51.100.0/24 -j DROP"]
+    exemption, _ = firewall_obstacles(rules, ufw_files=AFTER_RULES, jails_dump=JAIL_DUMP)
+    assert "in /etc/ufw/after.rules, put the line '-A DOCKER-USER -m connmark" in exemption
+    assert exemption.endswith("run 'ufw reload; fail2ban-client reload --restart'")

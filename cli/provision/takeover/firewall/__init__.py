@@ -1,0 +1,1 @@
+"""Finds the firewall rules that a takeover would change, and words their remedies."""
