@@ -87,6 +87,9 @@ HAPROXY = Program(
     ),
     {"3.0": "trixie", "3.2": "sid"},
 )
+#: The system's Python runs these two.
+UFW = Program("ufw", "ufw", ("ufw",), {})
+FAIL2BAN = Program("fail2ban", "fail2ban-client", ("fail2ban",), {})
 #: needrestart, with the Perl modules that it imports. The system's Perl runs it.
 NEEDRESTART = Program(
     "needrestart",

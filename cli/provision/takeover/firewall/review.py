@@ -238,7 +238,7 @@ def _equivalents(rule: AdminRule, differing: Sequence[_Pair], reaching: Sequence
     # The rule itself stays for all other traffic, but must not match more of the mesh than before.
     gained = [before for before, after in differing if open_conditions(rule, after) is not None]
     exclusions = list(dict.fromkeys(_exclusion(rule, before) for before in gained))
-    kept = " ".join((_spelled(rule.conditions), *exclusions, *rule.action)) if exclusions else rule.text
+    kept = " ".join((_narrowed(rule.conditions, exclusions), *rule.action)) if exclusions else rule.text
     narrowed = parsed_rule(rule.chain, 0, kept)
     lost = (before for before, after in reaching if open_conditions(narrowed, after) is None)
     return [*dict.fromkeys(_by_published_port(rule, before) for before in lost), kept]
@@ -256,7 +256,15 @@ def _by_published_port(rule: AdminRule, packet: MeshPacket) -> str:
     """Returns the rule for one port of the mesh and one direction, without its conditions on the task's end."""
     kept = [c for c in rule.conditions if c.option != "-p" and not looks_at_task(c, packet.direction)]
     port = f"-m conntrack --ctstate DNAT --ctorigdstport {packet.port.published} --ctdir {packet.direction}"
-    return " ".join(filter(None, (f"-p {packet.port.protocol}", _spelled(kept), port, *rule.action)))
+    return " ".join((f"-p {packet.port.protocol}", _narrowed(kept, [port]), *rule.action))
+
+
+def _narrowed(conditions: Sequence[RuleCondition], added: Iterable[str]) -> str:
+    """Returns conditions as the options of a rule, with the ``added`` options. Those come before any extension
+    that may count the packets which it sees, as ``recent`` and ``limit`` do.
+    """
+    at = next((at for at, condition in enumerate(conditions) if condition.option == "-m"), len(conditions))
+    return " ".join(filter(None, (_spelled(conditions[:at]), *added, _spelled(conditions[at:]))))
 
 
 def _spelled(conditions: Iterable[RuleCondition]) -> str:

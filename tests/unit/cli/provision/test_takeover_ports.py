@@ -151,6 +151,12 @@ def test_a_single_host_needs_no_exemption_for_other_hosts() -> None:
     assert review(rules, PORTS, PATHS._replace(has_other_hosts=False)) == Review([], "")
 
 
+def test_a_rate_limit_counts_only_the_packets_of_its_own_port() -> None:
+    rule = "DOCKER-USER -i eth0 -p tcp -m tcp --dport 8080 -m recent --update --hitcount 6 -j DROP"
+    (command,) = commands_of(review(listing([rule]), PORTS, PATHS))
+    assert command.endswith("--ctorigdstport 8080 --ctdir ORIGINAL -m recent --update --hitcount 6 -j DROP")
+
+
 def test_a_comment_reaches_iptables_as_it_was() -> None:
     rule = r'DOCKER-USER -i eth0 -p tcp -m tcp --dport 8080 -m comment --comment "Ann\'s $HOME \"x\"" -j DROP'
     (command,) = commands_of(review(listing([rule]), PORTS, PATHS))
