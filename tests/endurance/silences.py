@@ -57,7 +57,7 @@ def inject_silences(swarm: Cluster) -> None:
     with _servers(swarm) as ports, _narrow_tunnel(swarm, "h1"), _frozen_proxy(swarm, "h2") as frozen_pids:
         for name, (_, fault) in _SERVERS.items():
             (task,) = swarm.running(name)
-            swarm.inside(task.node, task.container, "sh", "-c", fault)
+            swarm.lab.docker(task.node, "exec", task.container, "sh", "-c", fault)
         pyswarm(swarm, "service", "update", "--detach", "--force", "lingering")
         for name in ("closed", "stalled", "mute"):
             assert not _answers(swarm, ports[name]), f"{name} still answers"
