@@ -29,7 +29,9 @@ _SWARM = {
     "ca": LazyCommand("commands.swarm.ca", "ca", "Display and rotate the root CA"),
     "create": LazyCommand("provision.create", "create", "Install hosts over SSH, and create a swarm of them"),
     "diff": LazyCommand("commands.swarmfile.commands", "diff", "Show what 'apply' would change"),
-    "export": LazyCommand("commands.swarmfile.commands", "export", "Print the swarm apart from its stacks, as YAML"),
+    "export": LazyCommand(
+        "commands.swarmfile.commands", "export", "Print the swarm apart from its stacks, as YAML"
+    ),
     "init": LazyCommand("commands.swarm.commands", "init", "Initialize a swarm"),
     "join": LazyCommand("commands.swarm.commands", "join", "Join a swarm as a node and/or manager"),
     "join-token": LazyCommand("commands.swarm.commands", "join_token", "Manage join tokens"),

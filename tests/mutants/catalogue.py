@@ -82,6 +82,7 @@ import of_store
 import of_stray_keys
 import of_supervision
 import of_support
+import of_swarm_files
 import of_takeover
 import of_timeline
 import of_transport_options
@@ -180,6 +181,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *of_domain_options.MUTANTS,
     *of_domain_status.MUTANTS,
     *of_support.MUTANTS,
+    *of_swarm_files.MUTANTS,
     *of_status.MUTANTS,
     *of_bad_objects_on_hosts.MUTANTS,
     *of_supervision.MUTANTS,

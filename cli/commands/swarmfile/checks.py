@@ -4,6 +4,7 @@ The leader tries out secrets, configs, networks and services. For the other obje
 module applies the managers' own rules. What it imports must need only the libraries that every client has.
 """
 
+import json
 from collections.abc import Iterator
 from graphlib import CycleError
 
@@ -15,6 +16,7 @@ from pyswarm.cli.commands.swarmfile import bodies
 from pyswarm.cli.commands.swarmfile.load import SwarmFile
 from pyswarm.cli.commands.swarmfile.plan import NOUNS, Change
 from pyswarm.cli.commands.swarmfile.services import service_entry
+from pyswarm.cli.commands.swarmfile.settings import swarm_spec
 from pyswarm.cli.commands.swarmfile.state import SwarmState
 from pyswarm.cli.commands.swarmfile.values import STORED, Entry
 from pyswarm.cli.composefile.syntax.value import ComposeError
@@ -26,8 +28,13 @@ from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.security.registry_auth import address_of
 from pyswarm.common.security.user_rules import check_user
-from pyswarm.common.types import ENGINE_NETWORKS, User
+from pyswarm.common.types import ENGINE_NETWORKS, Secret, SecretSpec, User
+from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.notify import check_name, check_url
+from pyswarm.common.types.zone import ZoneSpec
+from pyswarm.gateway.docker_json import specs as parsers
+from pyswarm.manager.control.validate import specs as rules
+from pyswarm.manager.resources.zones.settings import request_for
 
 
 class SwarmChecks:
@@ -49,14 +56,28 @@ class SwarmChecks:
         yield from self._broken_references()
 
     def _check(self, section: str, name: str, wanted: Entry) -> None:
-        if section == "networks":
+        if section == "settings":
+            rules.check_cluster(parsers.cluster_spec(_as_sent(swarm_spec(self._state.swarm, wanted))))
+        elif section == "nodes":
+            rules.check_node(parsers.node_spec(bodies.node_body(self._state.objects[section][name], wanted)))
+        elif section == "networks":
             parse_shared(wanted["shared"])
         elif section == "users":
             check_user(msgspec.convert(bodies.user_body(name, wanted), User))
         elif section == "notifications":
             check_url(check_name(name), wanted["url"])
+        elif section == "zones":
+            content = self._file.sections.get("secrets", {}).get(wanted["secret"], {}).get("content")
+            if isinstance(content, bytes):
+                secret = Secret(id="", spec=SecretSpec(name=wanted["secret"], data=content))
+                request_for(name, ZoneSpec(wanted["provider"], "", wanted["server"]), secret)
         elif section == "backup_stores" and wanted["read_only"] and "recovery_key" not in wanted:
             raise InvalidArgument("the bucket holds another swarm's backups: give that swarm's recovery_key")
+        elif section == "services":
+            spec = parsers.service_spec(_as_sent(bodies.service_bodies({name: wanted}, self._state)[0]))
+            if name not in self._state.objects[section]:
+                rules.check_service(spec)
+            rules.check_policy(spec, Policy(allowed=tuple(self._settings["allow"])))
 
     def _broken_references(self) -> Iterator[ComposeError]:
         """Yields an error for each network, secret or config that a service or zone would lack afterwards."""
@@ -102,9 +123,13 @@ class SwarmChecks:
         except CycleError as exc:
             yield self._file.error(f"DependsOn forms a cycle: {' -> '.join(exc.args[1])}", "services")
             return
-        # The leader would judge the services by the policy that the file replaces.
-        if self._settings["allow"] == self._state.sections["settings"][""]["allow"]:
-            parts += [StackPart("service", spec["Name"], spec) for spec in specs]
+        present = Policy(allowed=tuple(self._state.sections["settings"][""]["allow"]))
+        for spec in specs:
+            try:
+                rules.check_policy(parsers.service_spec(_as_sent(spec)), present)
+            except PermissionDenied:
+                continue  # The leader would judge the service by the policy that the file replaces.
+            parts.append(StackPart("service", spec["Name"], spec))
         removed = [change.name for change in self._removed if change.section == "services"]
         if parts and (refused := first_refused(self._client, parts, removed, keeps_containers=True)):
             yield self._file.error(refused.reason, f"{refused.kind}s", refused.name)
@@ -117,6 +142,11 @@ class SwarmChecks:
         elif wanted.get("recovery_key") is not STORED or not wanted["read_only"]:
             key = wanted["recovery_key"] if wanted["read_only"] else ""
             check_bucket(self._client, wanted["url"], credentials=wanted["credentials"], recovery_key=key)
+
+
+def _as_sent(body: object) -> object:
+    """Returns a body as the gateway gets it, with plain numbers."""
+    return json.loads(json.dumps(body))
 
 
 def _needs(user: Entry) -> Iterator[tuple[str, str]]:

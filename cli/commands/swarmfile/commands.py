@@ -80,6 +80,7 @@ def _checked_plan(client: Client, file: SwarmFile, *, prune: bool) -> tuple[Swar
     fail_with([f"{problem.prefix}{problem}" for problem in problems])
     if plan.unmentioned:
         warn({"Warnings": [f"the file does not mention these, which stay: {', '.join(plan.unmentioned)}"]})
+    warn({"Warnings": [f"{value.path} stays as it is, because {value.reason}" for value in plan.unset]})
     if plan.uncompared:
         note(f"Not compared, and left as they are: the credentials of {', '.join(plan.uncompared)}")
     return state, changes

@@ -17,7 +17,7 @@ from pyswarm.cli.commands.swarmfile.load import CREDENTIALS, SwarmFile
 from pyswarm.cli.commands.swarmfile.services import check_numbers, service_spec
 from pyswarm.cli.commands.swarmfile.settings import FIXED_SETTINGS
 from pyswarm.cli.commands.swarmfile.state import DEFAULTS, GRANTS, SwarmState
-from pyswarm.cli.commands.swarmfile.values import STORED, Entry, Missing, may_be_secret
+from pyswarm.cli.commands.swarmfile.values import FREE_FORM_KEYS, STORED, Entry, Missing, may_be_secret
 from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_line, differences
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url
@@ -39,6 +39,7 @@ _REQUIRED = {
 #: The keys that pruning leaves as they are; see the rules above.
 _NEVER_PRUNED = ("stacks", "read_only", "role", "url", "provider", "secret", "username", "Image", "Mode")
 _UNSHOWN = ("content", "credentials", "recovery_key", "password")
+_SECRET_KEYS = FREE_FORM_KEYS | {"Env", "file", "environment", "url", *_UNSHOWN}
 _HIDDEN = "(hidden)"
 
 
@@ -72,13 +73,14 @@ class SwarmPlan(NamedTuple):
     """The changes that make a swarm match a file, and the ``problems`` that rule them out.
 
     ``unmentioned`` names what the swarm has beyond the file. ``uncompared`` names the objects for which the file
-    gives a value that the swarm never shows.
+    gives a value that the swarm never shows. ``unset`` has the references without a value that hold no secret.
     """
 
     changes: list[Change]
     problems: list[ComposeError]
     unmentioned: list[str]
     uncompared: list[str]
+    unset: list[Missing]
 
 
 class SwarmPlanner(NamedTuple):
@@ -94,7 +96,7 @@ class SwarmPlanner(NamedTuple):
 
     def plan(self) -> SwarmPlan:
         """Returns the plan, with its changes in the order of the sections."""
-        plan = SwarmPlan([], [], [], [])
+        plan = SwarmPlan([], [], [], [], [])
         for section, objects in self.file.sections.items():
             for name, given in objects.items():
                 try:
@@ -126,6 +128,8 @@ class SwarmPlanner(NamedTuple):
         if missing := list(_missing_in(filled)):
             plan.problems.extend(ComposeError(value.where, value.path, value.reason) for value in missing)
             return
+        # Secret values are usually not given, but an unset variable elsewhere may be a mistake.
+        plan.unset.extend(value for value in _missing_in(given) if _SECRET_KEYS.isdisjoint(value.path.split(".")))
         kept, pruned = (self._wanted(section, present, filled, prune=prune) for prune in (False, True))
         wanted = pruned if self.prune else kept
         if absent := [key for key in _REQUIRED.get(section, ()) if key not in wanted]:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from pyswarm.cli.composefile.syntax.scalars import as_text
+from pyswarm.cli.composefile.syntax.scalars import as_text, cast_boolean
 from pyswarm.cli.composefile.syntax.shapes import Field, Fields, FormatVersion, Items, MappingOf, Scalar, Shape
 from pyswarm.cli.composefile.syntax.shared import or_nothing
 from pyswarm.cli.composefile.syntax.value import Value
@@ -27,8 +27,9 @@ FREE_FORM_KEYS = frozenset(
 )
 _CREDENTIAL = re.compile(
     r"://[^\s/]{0,999}@|://\S{0,999}(?:\?|/(?=[a-z_-]{0,99}[0-9])[\w-]{20})"
-    r"|passw|passphrase|(?<![a-z])pass\b(?<!proxy_pass)(?<!gi_pass)|requirepass|masterauth|(?<!/run/)secret|token"
-    r"|credential|basicauth|authorization|(?:api|access|private|encryption).?key",
+    r"|passw|passphrase|(?<![a-z])pass\b(?<!proxy_pass)(?<!gi_pass)|requirepass|masterauth|secret|(?<!server_)token"
+    r"|credential|basicauth|authorization|(?:api|access|private|encryption).?key|[_-]key\"?[=:]|\bpwd\b"
+    r"|\$(?:2[aby]|apr1|[56]|argon2[a-z]{1,2})\$",
     re.IGNORECASE,
 )
 _SECRET_PATH = re.compile(r"/run/secrets/[\w.-]*")
@@ -78,7 +79,9 @@ class FileMode(Amount):
 
 
 def may_be_secret(text: str) -> bool:
-    """Returns whether a text names a credential, or has a URL with a password, a query or a long token."""
+    """Returns whether a text names a credential, has a password's hash, or has a URL with a password, a query or
+    a long token.
+    """
     return _CREDENTIAL.search(_SECRET_PATH.sub("", text)) is not None
 
 
@@ -105,7 +108,7 @@ def text_as(convert: Callable[[str], Any]) -> Shape:
 
     def parse(given: Any) -> Any:
         if isinstance(given, float):
-            raise ValueError("put this number in quotes, or it would lose its spelling")
+            raise ValueError("a number with a fraction must be in quotes, and is valid only as a text")
         return convert(as_text(given))
 
     return scalar("string", "number", "boolean", convert=parse)
@@ -127,10 +130,16 @@ def entry(**shapes: Shape) -> Shape:
     return or_nothing(Fields({key: Field(shape, keep=True) for key, shape in shapes.items()}, extra=0))
 
 
+def _whole(text: str) -> int:
+    if not re.fullmatch("-?[0-9]{1,19}", text):
+        raise ValueError("must be a whole number")
+    return int(text)
+
+
 TEXT = text_as(str)
 TEXTS = Items(TEXT)
 TEXT_MAP = or_nothing(MappingOf(TEXT))
-SWITCH = scalar("boolean")
-WHOLE = scalar("integer")
+SWITCH = text_as(cast_boolean)
+WHOLE = text_as(_whole)
 DURATION = text_as(lambda text: Nanoseconds(parse_duration(in_go_units(text))))
 SIZE = text_as(lambda text: Bytes(-1 if text == "-1" else parse_size(text)))

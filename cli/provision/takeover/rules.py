@@ -1,7 +1,6 @@
 """Applies the rules of the gateway and of the managers to Docker Swarm's objects, before a swarm exists. Pure.
 
-This is the only module of the client that imports those components. What it imports must need only the libraries
-that the client has on every system.
+What this module imports of those components must need only the libraries that the client has on every system.
 """
 
 import json

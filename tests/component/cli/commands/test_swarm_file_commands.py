@@ -182,6 +182,10 @@ async def test_values_that_the_swarm_has_need_not_be_given(swarm: ComposeSwarm) 
     assert swarm.store.view.services.find("web").spec.task_template == template
     assert "root@h1" in await run(swarm, "node inspect h1")
 
+    Path("swarm.yml").write_text(text.replace("Image: web:1", "Image: web:${TAG}"))
+    warning = "services.web.Image stays as it is, because the variable TAG is not set"
+    assert warning in await run(swarm, "swarm diff swarm.yml")
+
     # An argument is known only by its position, and a new login needs its password.
     Path("swarm.yml").write_text(text.replace("- serve\n", "- serve\n      - -v\n").replace("robot", "other"))
     refusal = await run(swarm, "swarm diff swarm.yml", code=1)
@@ -238,8 +242,10 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"services": {"new": {"Image": "a", "PidMode": "host"}}}, "not allowed by this swarm's policy"),
     ({"services": {"new": {"Image": "a", "Mode": "global", "Replicas": 2}}}, "Replicas needs the mode"),
     ({"settings": {"data_path_port": 4790}}, "5: settings.data_path_port: only 'pyswarm swarm init'"),
+    ({"settings": {"cert_expiry": "1m"}}, "minimum certificate expiry"),
     ({"users": {"bob": {"role": "admin", "stacks": ["shop"]}}}, "5: users.bob: an admin may do everything"),
     ({"users": {"bob": {}}}, "must have role"),
+    ({"nodes": {"h1": {"labels": {"pyswarm.dns": "maybe"}}}}, "pyswarm.dns"),
     ({"notifications": {"mail": {"url": "nonsense"}}}, "invalid URL"),
     ({"zones": {"shop.test": {"provider": "hetzner", "secret": "none"}}}, "there is no secret none"),
 ]

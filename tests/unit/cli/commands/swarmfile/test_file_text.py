@@ -74,6 +74,7 @@ def test_every_field_of_a_service_comes_back(tmp_path: Path) -> None:
         {"Args": ["https://hooks.test/T1/hunter2hunter2hunter2"]},
         {"Healthcheck": {"Test": ["CMD", "curl", "http://localhost/?k=hunter2"]}},
         {"Labels": {"traefik.http.middlewares.a.basicauth.users": "ann:hunter2"}},
+        {"Labels": {"users": "ann:$2y$05$hunter2"}},
         {"LogDriver": {"Options": {"splunk-token": "hunter2"}}},
         {"Mounts": [{"VolumeOptions": {"DriverConfig": {"Options": {"o": "user=a,pass=hunter2"}}}}]},
     ],
@@ -84,7 +85,7 @@ def test_credentials_become_references(service: dict[str, Any]) -> None:
 
 def test_names_of_secrets_and_plain_urls_stay() -> None:
     service = {
-        "Args": ["--password-file", "/run/secrets/db_password", "http://web:80/health"],
+        "Args": ["--password-file", "/run/secrets/db_password", "http://web:80/health", "server_tokens off"],
         "Labels": {"pyswarm.domain.auth": "site_passwords"},
         "Secrets": [{"SecretName": "db_password"}],
     }
@@ -100,6 +101,11 @@ def test_similar_names_get_different_variables() -> None:
     text = export_text({"services": {name: {"Env": {"K": "v"}} for name in ("a_b", "a-b")}})
     assert "${SERVICE_A_B_K}" in text
     assert "${SERVICE_A_B_K_}" in text
+
+
+def test_numbers_and_booleans_may_be_texts(tmp_path: Path) -> None:
+    sections = loaded(tmp_path, "settings: {task_history_limit: '-1', autolock: yes, encrypted: 'false'}")
+    assert sections == {"settings": {"": {"task_history_limit": -1, "autolock": True, "encrypted": False}}}
 
 
 def test_references_follow_composes_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,7 +135,10 @@ notifications: {ops: {url: {file: url}}}
         ("users: {}\nnetwork: {}", "2: network: unknown key; did you mean networks?"),
         ("users:\n  ann:\n    role: boss", "3: users.ann.role: must be one of viewer, operator, admin"),
         ("settings:\n  volume_trash: 7", "2: settings.volume_trash: time: missing unit"),
-        ("nodes:\n  h1:\n    labels: {v: 1.10}", "3: nodes.h1.labels.v: put this number in quotes"),
+        (
+            "nodes:\n  h1:\n    labels: {v: 1.10}",
+            "3: nodes.h1.labels.v: a number with a fraction must be in quotes",
+        ),
         ("services:\n  web:\n    image: web", "3: services.web.image: unknown key; did you mean Image?"),
         ("secrets:\n  a: {file: a, environment: A}", "2: secrets.a: give only one of file and environment"),
         ("zones:\n  a.test: {}\n  A.test: {}", "3: zones.A.test: a.test is given twice"),
