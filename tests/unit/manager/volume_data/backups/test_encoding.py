@@ -48,5 +48,6 @@ READ_ONLY = (
 
 
 def test_the_encoding_of_a_read_only_store_has_not_changed() -> None:
-    encoded = bytes.fromhex(GOLDEN.with_name("read_only_store_v11.hex").read_text())
-    assert msgspec.msgpack.decode(encoded, type=tuple[BackupStores, ForeignBackup]) == READ_ONLY
+    lines = GOLDEN.with_name("read_only_store_v11.hex").read_text().split()
+    for line, stored in zip(lines, READ_ONLY, strict=True):
+        assert msgspec.msgpack.decode(bytes.fromhex(line), type=type(stored)) == stored
