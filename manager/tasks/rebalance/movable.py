@@ -20,17 +20,23 @@ from pyswarm.common.docker.update_order import (
     update_order,
     why_exclusive,
 )
-from pyswarm.common.services.service_versions import versions_of
+from pyswarm.common.services.service_versions import ServiceVersion
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_unfinished
 
 
-def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partners: Mapping[str, str]) -> str:
+def why_stays(
+    service: Service,
+    newest: ServiceVersion,
+    wanted: Sequence[Task],
+    node: Node | None,
+    partners: Mapping[str, str],
+) -> str:
     """Returns why rebalancing cannot move a slot off its ``node``, or an empty string if the slot may move.
 
-    ``wanted`` are the slot's tasks that are to run. ``partners`` maps the name of a service to the words for what
-    ties it to its node, such as ``a sidecar``.
+    ``newest`` is the service's newest version, and ``wanted`` are the slot's tasks that are to run. ``partners``
+    maps the name of a service to the words for what ties it to its node, such as ``a sidecar``.
     """
     spec = service.spec
     if spec.mode.kind != "replicated":
@@ -38,7 +44,7 @@ def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partn
     if len(wanted) != 1 or not wanted[0].is_serving:
         return "it does not run, or is being replaced"
     task = wanted[0]
-    if is_unfinished(service) or not is_clean(versions_of(service).newest, task, node):
+    if is_unfinished(service) or not is_clean(newest, task, node):
         return "the update of its service is not finished"
     if node is None or (node.status.state, node.spec.availability) != (NodeState.READY, NodeAvailability.ACTIVE):
         return "its node is not active"

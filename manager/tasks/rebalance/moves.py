@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Iterable, Iterator
 
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.traefik_links import proxy_links
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.rebalance import TaskMove
@@ -13,7 +14,7 @@ from pyswarm.manager.tasks.orchestrator.actions import CreateTask, Step
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 from pyswarm.manager.tasks.orchestrator.plan_slots import grouped
 from pyswarm.manager.tasks.rebalance.movable import why_stays
-from pyswarm.manager.tasks.rebalance.plan import plan_moves
+from pyswarm.manager.tasks.rebalance.plan import is_even, plan_moves
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 
 
@@ -23,6 +24,9 @@ async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
     ``slices`` gives way to the event loop meanwhile.
     """
     snapshot = await take_snapshot(view, view, slices)
+    # The status asks all the time, and finding the movable tasks is most of the work.
+    if is_even(snapshot):
+        return
     partners, movable = _partners(view), list[Task]()
     for service in list(view.services.values()):
         movable += _movable(view, service, partners)
@@ -52,7 +56,7 @@ def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Ta
     node, name = view.nodes.find(node_id), f"{service.spec.name}.{slot}"
     wanted = _wanted(view.tasks.by_slot(service.id, slot))
     source = view.nodes.get(wanted[0].node_id) if wanted else None
-    if why := why_stays(service, wanted, source, _partners(view)):
+    if why := why_stays(service, versions_of(service).newest, wanted, source, _partners(view)):
         raise FailedPrecondition(f"task {name} cannot move: {why}")
     if wanted[0].node_id == node.id:
         raise FailedPrecondition(f"task {name} is on that node already")
@@ -77,8 +81,9 @@ def _partners(view: View) -> dict[str, str]:
 
 
 def _movable(view: View, service: Service, partners: dict[str, str]) -> Iterator[Task]:
+    newest = versions_of(service).newest
     for wanted in grouped(_wanted(view.tasks.by_service(service.id))).values():
-        if not why_stays(service, wanted, view.nodes.get(wanted[0].node_id), partners):
+        if not why_stays(service, newest, wanted, view.nodes.get(wanted[0].node_id), partners):
             yield wanted[0]
 
 

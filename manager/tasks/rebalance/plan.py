@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from pyswarm.common.nodes.engine_support import ignores_memory_limit, lacks_memory_cgroup
-from pyswarm.common.types import Task
+from pyswarm.common.types import NodeAvailability, Task
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
@@ -25,6 +25,14 @@ from pyswarm.manager.tasks.scheduler.spread import levels_of, value_of
 #: How many tasks more the source must have than the target. With a smaller difference, a move would only swap the
 #: two nodes' numbers.
 MIN_DIFFERENCE = 2
+
+
+def is_even(snapshot: SchedulerSnapshot) -> bool:
+    """Returns whether no active node has so few tasks that any task could move there."""
+    loads = snapshot.cluster.loads.values()
+    most = max((load.tasks for load in loads), default=0)
+    active = (load for load in loads if load.node.spec.availability is NodeAvailability.ACTIVE)
+    return all(most - load.tasks < MIN_DIFFERENCE for load in active)
 
 
 def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator[TaskMove | None]:

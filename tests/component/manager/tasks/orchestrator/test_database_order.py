@@ -9,6 +9,7 @@ from support.user import User
 
 from pyswarm.common.docker.image_volumes import with_volumes
 from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.types import (
     GlobalService,
     Mount,
@@ -123,7 +124,8 @@ async def test_a_database_stops_first_in_a_drain_and_is_not_rebalanced(
     (old,) = user.wanted("db")
     inspected = replace(old, status=replace(old.status, traits=ContainerTraits()))
     node = swarm.store.view.nodes.find(old.node_id)
-    assert why_stays(user.service("db"), [inspected], node, {}) == "it has a volume or a bind mount"
+    db = user.service("db")
+    assert why_stays(db, versions_of(db).newest, [inspected], node, {}) == "it has a volume or a bind mount"
     await swarm.agents.set_availability(old.node_id, NodeAvailability.DRAIN, "start-first")
     await swarm.clock.advance(30)
     assert (user.states("db"), most_running(swarm, user)) == (["running"], 1)
