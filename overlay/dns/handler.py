@@ -9,7 +9,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, uninterrupted
 from pyswarm.common.runtime.failures import FAILURES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.dns import messages
-from pyswarm.overlay.dns.messages import DnsQuery, DnsRefusal
+from pyswarm.overlay.dns.messages import MAX_QUERY_BYTES, DnsQuery, DnsRefusal
 from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.open_queries import MAX_OPEN, MAX_OPEN_EACH, OpenQueries
 from pyswarm.overlay.dns.resolver import TEST_LABELS, Resolver, response_to_probe
@@ -22,6 +22,9 @@ IDLE_S = 5.0
 #: The room for a burst of queries in the UDP socket. The kernel charges about 1 KiB for a small packet, so its
 #: default holds only some 250 queries.
 _RECEIVE_BUFFER_BYTES = MAX_OPEN * 1024
+#: The receive buffer of each TCP connection. The event loop reads all of that buffer at once, so its size bounds
+#: the memory that a client can fill while its query waits.
+_TCP_RECEIVE_BUFFER_BYTES = 4 * MAX_QUERY_BYTES
 
 
 class QueryHandler:
@@ -54,12 +57,15 @@ class QueryHandler:
         for listener in (udp, tcp):
             listener.setblocking(False)
         enlarge_receive_buffer(udp, _RECEIVE_BUFFER_BYTES)
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _TCP_RECEIVE_BUFFER_BYTES)
         self._addr = udp.getsockname()[0]
         # If this were cancelled half-way, uvloop would keep a socket open that `stop` knows nothing of.
         await uninterrupted(self._serve(udp, tcp))
 
     async def _serve(self, udp: socket.socket, tcp: socket.socket) -> None:
-        self._tcp = await asyncio.start_server(self._connected, sock=tcp, backlog=MAX_OPEN_EACH)
+        self._tcp = await asyncio.start_server(
+            self._connected, sock=tcp, backlog=MAX_OPEN_EACH, limit=MAX_QUERY_BYTES
+        )
         self._udp, _ = await asyncio.get_running_loop().create_datagram_endpoint(
             lambda: _Datagrams(self), sock=udp
         )
@@ -136,12 +142,15 @@ class QueryHandler:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str
     ) -> None:
         """Answers the DNS queries on one TCP connection in turn, until the connection ends, is idle for too long,
-        or carries a message that gets no reply, such as a response.
+        or carries a message that gets no reply, such as a response or a message over ``MAX_QUERY_BYTES``.
         """
         try:
             while True:
                 async with asyncio.timeout(IDLE_S):
                     (size,) = struct.unpack("!H", await reader.readexactly(2))
+                    if size > MAX_QUERY_BYTES:
+                        self._metrics.malformed.inc()
+                        return
                     packet = await reader.readexactly(size)
                 self._connections.set_idle(writer)  # it is now the client's last connection to make room
                 reply = await self._answer(packet, source)

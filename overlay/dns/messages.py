@@ -21,6 +21,8 @@ PLAIN_UDP_BYTES = 512
 #: fits into one packet on nearly every network, so that answers are not lost to fragmentation.
 MAX_UDP_BYTES = 1232
 MAX_TCP_BYTES = 65535
+#: The largest query that is accepted. Thousands of queries may wait in memory, and few have over 512 bytes.
+MAX_QUERY_BYTES = 4096
 #: Answers are not to be cached: addresses change with every task, and asking again costs a tenth of a millisecond.
 TTL_S = 0
 NOERROR, FORMERR, SERVFAIL, NOTIMP, REFUSED = 0, 1, 2, 4, 5
@@ -76,6 +78,8 @@ def read(packet: bytes, *, tcp: bool) -> DnsQuery | DnsRefusal:
     """
     if len(packet) < HEADER_BYTES or packet[2] & 0x80:
         return DnsRefusal(None)  # answering an answer could go on for ever
+    if len(packet) > MAX_QUERY_BYTES:
+        return _refuse(packet, FORMERR)
     return _read_plain(packet, tcp) or _read_any(packet, tcp)
 
 

@@ -6,6 +6,7 @@ import socket
 import struct
 import tracemalloc
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 from component.overlay.test_dns import ADDR, CLIENT, STRANGER, Bench, addrs, bench
@@ -127,6 +128,26 @@ async def test_a_client_with_many_connections_does_not_block_others(
     assert len(addrs(await bench.ask("web"))) == 2
     for writer in held:
         writer.close()
+
+
+@pytest.mark.parametrize("padding_bytes", [0, 60_000])
+async def test_a_waiting_connection_holds_little_memory_whatever_its_client_sends(
+    bench: Bench, padding_bytes: int
+) -> None:
+    bench.host.silent = True
+    bench.upstream.timeout_s = 60.0
+    query = DNSRecord.question("example.com").pack() + bytes(padding_bytes)
+    flood, count = struct.pack("!H", len(query)) + query + bytes(500_000), 20
+    with ExitStack() as stack:
+        tracemalloc.start()
+        stack.callback(tracemalloc.stop)
+        clients = [stack.enter_context(socket.socket()) for _ in range(count)]
+        for client in clients:
+            client.bind((CLIENT, 0))
+            client.connect((ADDR, bench.server.port))
+            client.send(flood, socket.MSG_DONTWAIT)
+        await still_answers(bench)
+        assert tracemalloc.get_traced_memory()[0] / count < 64 * 1024
 
 
 async def quiet(tasks: int) -> None:

@@ -207,6 +207,7 @@ def test_packets_without_a_question_are_refused_or_ignored() -> None:
     assert messages.read(good[:2] + b"\x81" + good[3:], tcp=False) == DnsRefusal(None), "an answer"
     for packet, rcode in (
         (good[:-3], messages.FORMERR),
+        (good + bytes(messages.MAX_QUERY_BYTES), messages.FORMERR),
         (good[:4] + b"\0\0" + good[6:], messages.FORMERR),
         (good[:2] + b"\x28" + good[3:], messages.NOTIMP),
         (good[:-2] + b"\0\x03", messages.REFUSED),
