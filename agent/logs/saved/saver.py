@@ -160,6 +160,8 @@ class LogSaver:
         collector = "" if container.running else container.log_collector
         async with self._reading:
             frames, is_cut = await self._end_of(saved, collector)
+            if is_cut and not frames and saved.task_id in await self._store.all():
+                return  # A takeover has saved the log while its container ran, which is better than nothing.
             last = deque(lines(frames), maxlen=1)
             last_line_s = float(epoch_text(last[0].time)) if last else saved.saved_s
             await self._store.add(

@@ -217,3 +217,19 @@ async def test_a_log_of_docker_swarm_is_saved_again_only_if_its_container_has_ru
         assert await host.saver.save_former({name: "shop", "gone": ""}) == []
     assert await host.read(task_id) == ["serving", "bye"]
     assert (await host.logs.all())[task_id].stack == "shop"
+
+
+async def test_a_log_that_was_saved_while_its_container_ran_outlasts_a_silent_collector(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [f"shop_web.{slot}.{new_id()}" for slot in range(6)]
+    for is_running in (True, False):
+        for name in names:
+            host.engine.add(name, "", "", started=True, running=is_running, service_id=new_id(), log_collector="a")
+            host.engine.say(name, "serving")
+        if not is_running:
+            monkeypatch.setattr(saver, "READ_TIMEOUT_S", 0.01)
+            host.engine.blocked.add("logs")
+        assert await host.saver.save_former(dict.fromkeys(names, "shop")) == []
+    for name in names:
+        assert await host.read(name.rpartition(".")[2]) == ["serving"]
