@@ -1,12 +1,14 @@
 """Decides whether two ports of a host are in each other's way. Pure.
 
 - A port is in use only on the addresses that have it, as for the kernel's ``bind``.
-- The routing mesh takes a port on all addresses of a host, but leaves port 53 to a name server that listens on a
-  loopback address. The host could resolve no name otherwise, and so pull no image.
+- The routing mesh takes a port on all addresses of a host, but leaves port 53 to a name server that listens on an
+  IPv4 loopback address. The host could resolve no name otherwise, and so pull no image.
+- A name server on ``::1`` is in the mesh's way. The mesh's relay binds all IPv6 addresses as soon as the port is
+  free, so that the name server could not start again.
 """
 
 from collections.abc import Iterable
-from ipaddress import ip_address
+from ipaddress import IPv4Network, ip_address
 from typing import NamedTuple
 
 from pyswarm.common.types import NodeDescription, PortConfig
@@ -14,6 +16,7 @@ from pyswarm.common.types import NodeDescription, PortConfig
 DNS_PORT = 53
 #: The addresses of systemd-resolved's stub resolvers.
 RESOLVED_ADDRS = ("127.0.0.53", "127.0.0.54")
+_IPV4_LOOPBACK = IPv4Network("127.0.0.0/8")
 _WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - nothing is bound here
 
 
@@ -73,6 +76,6 @@ def listening_against_mesh(description: NodeDescription) -> tuple[str, ...]:
     for protocol in ("tcp", "udp"):
         name = HostPort(protocol, DNS_PORT).name
         addrs = description.listening_addrs.get(name)
-        if addrs and all(ip_address(addr).is_loopback for addr in addrs):
+        if addrs and all(ip_address(addr) in _IPV4_LOOPBACK for addr in addrs):
             spared.add(name)
     return tuple(name for name in description.listening if name not in spared)

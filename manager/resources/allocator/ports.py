@@ -5,7 +5,7 @@
    that includes the ports on which synchronous volumes are replicated.
 3. Services may share a port only if all publish it in ``host`` mode, as their tasks then run on different nodes.
 4. A new port in ``ingress`` mode is refused if a host that is not away reports a listener on it, or if a Docker
-   Engine has chosen it for another service's task. A name server on a loopback address does not count.
+   Engine has chosen it for another service's task. A name server on an IPv4 loopback address does not count.
 5. A port in ``ingress`` mode without a number gets one from 30000 to 32767: its former number if possible, or else
    the first free one. In ``host`` mode, the Docker Engine of each task's host chooses a missing number.
 6. A port that an update with canaries has removed stays reserved for the stable version until the promotion.

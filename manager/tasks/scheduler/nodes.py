@@ -49,7 +49,7 @@ class NodeLoad:
         self.placed: Mapping[str, Task] = {}
         self.tasks = 0
         self.by_service: dict[str, int] = {}
-        #: How many tasks publish each (protocol, port) in mode ``host``, those that still stop included.
+        #: How many tasks publish each port in mode ``host``, those that still stop included.
         self.host_ports: Counter[HostPort] = Counter()
         self.generic = GenericStock()
         self.reserved_cpus = 0

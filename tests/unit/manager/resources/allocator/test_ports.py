@@ -257,9 +257,19 @@ def test_a_domain_needs_a_network_on_which_the_mesh_reaches_the_tasks(view: Live
 
 
 def test_the_routing_mesh_shares_only_port_53_with_a_listener_on_loopback(view: LiveView) -> None:
-    addrs = {"udp/53": ("127.0.0.53", "::1"), "tcp/53": ("127.0.0.53", "10.0.0.1"), "udp/54": ("127.0.0.53",)}
+    addrs = {
+        "udp/53": ("127.0.0.53", "127.0.0.1"),
+        "tcp/53": ("127.0.0.53", "10.0.0.1"),
+        "udp/54": ("127.0.0.53",),
+    }
     view.nodes.put(Node(id="n", description=NodeDescription(listening=tuple(addrs), listening_addrs=addrs)))
     dns = port(53, protocol="udp")
     for taken in (port(53), port(54, protocol="udp")):
         assert "already in use on host" in refusal(view, service("other", taken))
     assert store(view, service("dns", dns)).endpoint.ports == (dns,)
+
+
+def test_the_routing_mesh_does_not_share_port_53_with_a_listener_on_ipv6s_loopback(view: LiveView) -> None:
+    addrs = {"udp/53": ("127.0.0.1", "::1")}
+    view.nodes.put(Node(id="n", description=NodeDescription(listening=tuple(addrs), listening_addrs=addrs)))
+    assert "already in use on host" in refusal(view, service("dns", port(53, protocol="udp")))
