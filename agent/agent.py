@@ -316,6 +316,7 @@ class Agent:
             KernelCounters(),
             containers=self._worker.running_containers,
             requests=self._overlay.request_totals,
+            take_task_requests=self._overlay.take_task_requests,
             data_dirs=lambda: (
                 *daemon_dirs(data_dir),
                 *(self._engine.data_dirs if isinstance(self._engine, DockerEngine) else ()),

@@ -134,9 +134,12 @@ class UpdateCause(_ReportedCause):
     AWAITS_SERVICES = "awaits-services"
     #: The update waits for a service whose own update is paused.
     AWAITS_PAUSED_UPDATE = "awaits-paused-update"
-    #: The canaries have started, and the other replicas wait until a user promotes the update.
+    #: The canaries have started, and the other replicas wait until the update is promoted. A reason says that the
+    #: canaries are clearly worse, which the failure action ``continue`` tolerates.
     AWAITS_PROMOTION = "awaits-promotion"
     TASK_FAILED = "task-failed"
+    #: The canaries have answered clearly more requests with a 5xx status than the stable replicas.
+    WORSE_CANARIES = "worse-canaries"
     #: The progress deadline has passed.
     NO_PROGRESS = "no-progress"
     DEPENDENCY_WENT_BACK = "dependency-went-back"

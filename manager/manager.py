@@ -388,6 +388,7 @@ class Manager:
             stalled_leaders=lambda: raft.stalled_leaders,
             refused_hosts=parts.dispatcher.conflicts.refused,
             recent_requests=lambda service_id: parts.usage.ledger.recent_requests(service_id),
+            comparison_of=parts.usage.comparison_of,
             progress_of=parts.operations.progress,
             node_id=self._identity.node_id,
             disk_trouble=lambda: raft.trouble,

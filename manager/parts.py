@@ -40,7 +40,7 @@ from pyswarm.manager.tasks.dispatcher import Dispatcher
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
 from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
-from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
+from pyswarm.manager.tasks.orchestrator import CanaryLoop, Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler.scheduler import Scheduler
 from pyswarm.manager.volume_data.backups.keeping.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.keeping.read_only import ReadOnlyCatalog
@@ -156,6 +156,7 @@ class Parts:
             ("scheduler", Scheduler(store, clock)),
             ("orchestrator", Orchestrator(store, clock)),
             ("versions", VersionFollower(store, clock)),
+            ("canaries", CanaryLoop(store, clock, self.usage.comparison_of)),
             ("deployments", DeploymentLoop(store, clock)),
             ("reaper", TaskReaper(store, clock)),
             ("paths", PathKeeper(store, clock)),

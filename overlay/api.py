@@ -14,7 +14,7 @@ from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.refusals import HostRefusals
-from pyswarm.common.types.usage import RequestCounts
+from pyswarm.common.types.usage import RequestCounts, ServedRequests
 from pyswarm.overlay.antispoof.plan import Sender
 from pyswarm.overlay.dns.nameservers import name_servers, others_servers
 from pyswarm.overlay.dns.probe import RunningContainer, failed_lookups
@@ -220,6 +220,10 @@ class Overlay:
         service.
         """
         return self._parts.requests.totals()
+
+    def take_task_requests(self) -> Mapping[str, ServedRequests]:
+        """Returns the requests that this host's HTTPS proxy has sent to each task since the last call."""
+        return self._parts.requests.take_by_task()
 
     async def until_withdrawn(self) -> None:
         """Waits until the desired state lists no container of this host, as happens after the node was removed.

@@ -15,7 +15,7 @@ from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.refusals import HostRefusals
-from pyswarm.common.types.usage import RequestCounts
+from pyswarm.common.types.usage import RequestCounts, ServedRequests
 from pyswarm.overlay.api import AcceptQueues, BandwidthLimits, LocalIsolation, LocalNetwork, Sender
 from pyswarm.proto import queries
 
@@ -62,6 +62,10 @@ class DataPlane(Protocol):
         """Returns the cumulative counts of the requests to this host's proxy by their outcome, for each service's
         name.
         """
+        ...
+
+    def take_task_requests(self) -> Mapping[str, ServedRequests]:
+        """Returns the requests that this host's proxy has sent to each task since the last call, by task ID."""
         ...
 
     async def until_withdrawn(self) -> None:

@@ -21,6 +21,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError, NoDaemon, ReportedError
 from pyswarm.cli.shared.output import emit, emit_lines, template_of
 from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.cli.tasks.canaries import traffic_lines
 from pyswarm.cli.tasks.progress.operation import described_step
 from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, in_quotes, option
 from pyswarm.common.security.command_rights import ADMIN, Rights
@@ -199,6 +200,8 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
     for notice in found.get("Canaries", ()):
         lines += _wrapped("NOTICE", notice["Title"])
         lines += _wrapped("  Since:", ago(notice["Since"], parse_time(found["Time"])))
+        for line in traffic_lines(notice["Traffic"]) if "Traffic" in notice else ():
+            lines += _wrapped("", line)
         for line in notice["Commands"]:
             lines += _command_lines(line, rights)
     for notice in found.get("NewerImages", ()):

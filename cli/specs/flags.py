@@ -100,7 +100,7 @@ _SHARED = (
     _option(
         "--domain-errors",
         type=setting_type("action", labels.DOMAIN_ERRORS_LABEL),
-        help="What 'status' does if most responses have a 5xx status: warn or ignore [warn]",
+        help="Whether 5xx responses cause warnings and fail canaries: warn or ignore [warn]",
     ),
     _option(
         "--domain-port",
@@ -179,6 +179,11 @@ _SHARED = (
         "--update-progress-deadline",
         type=duration_type(parse_positive_duration),
         help="Time an update may make no progress, 0 for no limit [10m]",
+    ),
+    _option(
+        "--update-promote-after",
+        type=duration_type(parse_positive_duration),
+        help="Promote canaries that have been ready for this long, 0 to wait for you [0]",
     ),
     _option("-u", "--user", help="Username or UID (format: <name|uid>[:<group|gid>])"),
     _option(

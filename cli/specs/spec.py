@@ -8,12 +8,9 @@ from typing import TYPE_CHECKING, Any, Literal
 from pyswarm.cli.shared.errors import CliError, not_supported
 from pyswarm.cli.shared.json_objects import object_at, without_none
 from pyswarm.cli.specs import capabilities
-from pyswarm.common.docker.labels import (
-    AUTO,
-    PROJECT_LABEL,
-    ROLLBACK_ORDER_LABEL,
-    UPDATE_ORDER_LABEL,
-)
+from pyswarm.common.docker.labels import AUTO, PROJECT_LABEL, ROLLBACK_ORDER_LABEL, UPDATE_ORDER_LABEL
+from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL
+from pyswarm.common.values.durations import go_duration
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 if TYPE_CHECKING:
@@ -65,8 +62,8 @@ def apply_shared(spec: ServiceSpec, given: Mapping[str, Any]) -> None:
     if (max_replicas := given["replicas_max_per_node"]) is not None:
         template["Placement"] = {**(template.get("Placement") or {}), "MaxReplicas": max_replicas}
     _apply_update_configs(spec, given)
-    if given["update_canary"] is not None:
-        _apply_canaries(spec, given["update_canary"])
+    if given["update_canary"] is not None or given["update_promote_after"] is not None:
+        _apply_canaries(spec, given["update_canary"], given["update_promote_after"])
     if given["endpoint_mode"] is not None:
         spec["EndpointSpec"] = {**(spec.get("EndpointSpec") or {}), "Mode": given["endpoint_mode"]}
     if extras := _extras(given):
@@ -153,16 +150,22 @@ def _apply_update_configs(spec: ServiceSpec, given: Mapping[str, Any]) -> None:
             spec[field] = {**_DEFAULT_UPDATE, **(spec.get(field) or {}), **config}
 
 
-def _apply_canaries(spec: ServiceSpec, count: int) -> None:
-    """Sets the label for ``--update-canary`` in the service's spec, in place. 0 removes the label."""
+def _apply_canaries(spec: ServiceSpec, count: int | None, promote_after_ns: int | None) -> None:
+    """Sets the labels for ``--update-canary`` and ``--update-promote-after`` in the service's spec, in place. 0
+    removes a label, and None leaves it.
+    """
     # Imported here, so that other commands start without the stored types.
     from pyswarm.common.types.service import CANARY_LABEL
 
     labels = spec["Labels"] = spec.get("Labels") or {}
     if count:
         labels[CANARY_LABEL] = str(count)
-    else:
+    elif count is not None:
         labels.pop(CANARY_LABEL, None)
+    if promote_after_ns:
+        labels[PROMOTE_AFTER_LABEL] = go_duration(promote_after_ns)
+    elif promote_after_ns is not None:
+        labels.pop(PROMOTE_AFTER_LABEL, None)
 
 
 def _apply_plain_options(template: TaskSpec, given: Mapping[str, Any]) -> None:

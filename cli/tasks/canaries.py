@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.api.causes import update_facts
 from pyswarm.cli.parsing.typed_command import project_command, typed_stack
@@ -23,6 +23,25 @@ def has_canaries(service: Service) -> bool:
 def awaits_promotion(service: Service) -> bool:
     """Returns whether the service's canaries have started, and its update waits for a user."""
     return update_facts(service.get("UpdateStatus") or {}).cause is UpdateCause.AWAITS_PROMOTION
+
+
+def has_worse_canaries(service: Service) -> bool:
+    """Returns whether the service's update is paused because its canaries have failed too many requests."""
+    cause = update_facts(service.get("UpdateStatus") or {}).cause
+    return has_canaries(service) and cause is UpdateCause.WORSE_CANARIES
+
+
+def traffic_lines(traffic: Any) -> list[str]:
+    """Returns a line with the requests of each version of a service with canaries, and a line with any note."""
+    lines = []
+    for counts in traffic["Versions"]:
+        text = f"{counts['Requests']} {'request' if counts['Requests'] == 1 else 'requests'}"
+        if counts["Requests"]:
+            text += f", {counts['Errors']} with 5xx ({100 * counts['ErrorShare']:.1f} %)"
+        if counts["P95Ms"] is not None:
+            text += f", p95 {counts['P95Ms']} ms"
+        lines.append(f"{counts['Version'].capitalize()}: {text}")
+    return [*lines, traffic["Note"]] if traffic["Note"] else lines
 
 
 def canary_slots(service: Service) -> list[str]:

@@ -5,6 +5,7 @@ from itertools import groupby
 from typing import Any
 
 from pyswarm.cli.shared.units import go_duration, parse_time
+from pyswarm.cli.tasks.canaries import traffic_lines
 from pyswarm.common.text import escaped
 
 
@@ -22,6 +23,8 @@ def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
         lines += [escaped(f"  $ {command}") for command in problem["Commands"]]
     if not tasks and not lines:
         lines.append(f"{asked}: no task waits")
+    if traffic := found.get("Traffic"):
+        lines += traffic_lines(traffic)
     for task in tasks:
         lines.append(f"{task.get('Name', '')}: {_obstacle(task, now)}")
         lines += _rejections(task.get("Rejections") or [])

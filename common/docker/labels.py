@@ -126,7 +126,7 @@ DOMAIN_STICKY_LABEL = "pyswarm.domain.sticky"
 DOMAIN_TIMEOUT_LABEL = "pyswarm.domain.timeout"
 #: What the tasks speak: ``http`` or ``h2c``.
 DOMAIN_PROTOCOL_LABEL = "pyswarm.domain.protocol"
-#: ``ignore`` turns off the warning that most requests end with a 5xx status.
+#: ``ignore`` says that responses with a 5xx status are intended, so they cause no warning and fail no canary.
 DOMAIN_ERRORS_LABEL = "pyswarm.domain.errors"
 #: On a service or its containers: the networks of the clients that reach its published ports.
 PORTS_ALLOW_LABEL = "pyswarm.ports.allow"

@@ -96,7 +96,7 @@ def protection_of(spec: ServiceSpec) -> dict[str, str]:
 
 def ignores_errors(spec: ServiceSpec) -> bool:
     """Returns whether the service has the label ``pyswarm.domain.errors=ignore``, which turns off the warning that
-    most requests to its domains end with a 5xx status.
+    many requests to its domains end with a 5xx status.
     """
     try:
         return parse_ignores_errors(labels_of(spec).get(DOMAIN_ERRORS_LABEL, "").strip())

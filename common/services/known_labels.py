@@ -35,6 +35,7 @@ from pyswarm.common.docker.labels import (
 )
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import PREFER_LOCAL_LABEL
 from pyswarm.common.types.service import CANARY_LABEL
@@ -52,10 +53,18 @@ _OF_CONTAINERS = (
     DRILL_SKIP_LABEL,
     IMAGE_CHECK_LABEL,
 )
+#: The settings of canaries belong to the service and not to its containers, so that a change replaces no task.
+CANARY_LABELS: Final = (CANARY_LABEL, PROMOTE_AFTER_LABEL)
 #: The labels that have an effect, by the kind of object. Labels that pyswarm sets itself, and a service's
 #: ``pyswarm.path.*`` labels, are not listed.
 KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
-    "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, CANARY_LABEL, PREFER_LOCAL_LABEL, REACH_STARTING_LABEL),
+    "service": (
+        *_OF_CONTAINERS,
+        *SCHEDULE_LABELS,
+        *CANARY_LABELS,
+        PREFER_LOCAL_LABEL,
+        REACH_STARTING_LABEL,
+    ),
     "container": _OF_CONTAINERS,
     "volume": tuple(setting.label for setting in SETTINGS),
     "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, REBOOT_LABEL, SSH_LABEL),

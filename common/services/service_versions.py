@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import DOMAIN_LABEL
 from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL, promote_after_ns
 from pyswarm.common.services.published_ports import kept_by_automatic_rollback
 from pyswarm.common.types import Endpoint, GivenAuth, PortConfig, Service, ServiceSpec, TaskSpec
 from pyswarm.common.types.service import CANARY_LABEL
@@ -104,14 +105,21 @@ def is_canary(service: Service, slot_key: int | str) -> bool:
     return service.canaries is not None and str(slot_key) in service.canaries.slots
 
 
-def with_canary_count(previous: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns ``previous``, the spec to which a rollback returns, with the present number of canaries."""
-    if previous.mode.is_job or previous.canary_count == present.canary_count:
+def with_canary_settings(previous: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Returns ``previous``, the spec to which a rollback returns, with the present number of canaries and the
+    present time until their promotion.
+    """
+    if previous.mode.is_job:
         return previous
-    labels = {name: value for name, value in previous.labels.items() if name != CANARY_LABEL}
-    if present.canary_count:
-        labels[CANARY_LABEL] = present.labels[CANARY_LABEL]
-    return replace(previous, labels=labels)
+    labels = dict(previous.labels)
+    for label, old, new in (
+        (CANARY_LABEL, previous.canary_count, present.canary_count),
+        (PROMOTE_AFTER_LABEL, promote_after_ns(previous.labels), promote_after_ns(present.labels)),
+    ):
+        if old != new:
+            labels.pop(label, None)
+            labels |= {label: present.labels[label]} if new else {}
+    return previous if labels == previous.labels else replace(previous, labels=labels)
 
 
 def _restricted_by(other: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:

@@ -497,6 +497,17 @@ class Service(Object, frozen=True):
     move_in: TakeoverStage = TakeoverStage.NONE
     #: Set from the beginning of an update with canaries until it is promoted or rolled back.
     canaries: Canaries | None = None
+    #: Changes when the service gets another version of its application, also by a rollback. A client that waits
+    #: for a promotion sees from it whether the update is still the same.
+    release_index: Annotated[int, Since(11)] = 0
+
+    @property
+    def has_worse_canaries(self) -> bool:
+        """Whether the service has canaries that were found to fail more requests than its stable replicas."""
+        if self.canaries is None or self.update_status is None:
+            return False
+        facts = self.update_status.facts
+        return facts.cause is UpdateCause.WORSE_CANARIES or (self.awaits_promotion and bool(facts.reason))
 
     @property
     def awaits_promotion(self) -> bool:

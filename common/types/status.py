@@ -130,6 +130,8 @@ class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     commands: tuple[str, ...] = ()
     #: The names of the services that the problem affects.
     affected: tuple[str, ...] = ()
+    #: Set only for a spell of failed requests: when the last requests that it counts have ended.
+    failed_until: datetime | None = None
 
     def __post_init__(self) -> None:
         if not self.id:
@@ -212,6 +214,26 @@ class RunningOperation(Object, frozen=True, kw_only=True, omit_defaults=False):
     stopped: tuple[str, ...]
 
 
+class VersionRequests(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """The requests that the proxies have sent to one of the two versions of a service with canaries."""
+
+    version: Literal["canary", "stable"]
+    requests: int
+    #: The responses with a 5xx status, and their share from 0 to 1.
+    errors: int
+    error_share: float
+    #: The 95th percentile of the requests' durations. None without requests.
+    p95_ms: int | None
+
+
+class CanaryTraffic(Object, frozen=True, kw_only=True, omit_defaults=False):
+    """What the visitors of a service with canaries get from each version."""
+
+    versions: tuple[VersionRequests, ...] = ()
+    #: Why there are no counts, or why they lead to no verdict.
+    note: str = ""
+
+
 class CanaryNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
     """An update whose canaries await promotion. ``status`` lists it, but not as a problem."""
 
@@ -220,6 +242,7 @@ class CanaryNotice(Object, frozen=True, kw_only=True, omit_defaults=False):
     since: datetime
     #: The command that promotes the update, and the command that rolls it back.
     commands: tuple[str, str]
+    traffic: CanaryTraffic = CanaryTraffic()
 
 
 class NodeCount(Object, frozen=True):

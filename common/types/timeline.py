@@ -32,6 +32,8 @@ class TimelineKind(StrEnum):
     FAILED_BACKUP = "failed-backup"
     #: A replica has gone on without an anonymous volume that has data.
     LEFT_DATA = "left-data"
+    #: A spell in which many requests to a service's domains have got a 5xx status.
+    FAILED_REQUESTS = "failed-requests"
     #: A problem of the status.
     PROBLEM = "problem"
     #: The leader's clock was set back. The entry only keeps the other entries in order, and has no line.
@@ -85,7 +87,8 @@ class TimelineEntry(Object, frozen=True):
     @property
     def is_dated_back(self) -> bool:
         """Whether ``last_at`` may lie before the entry's write, as for a problem or the beginning of an outage."""
-        return self.kind == TimelineKind.PROBLEM or (self.is_open and self.until is None)
+        is_of_status = self.kind in (TimelineKind.PROBLEM, TimelineKind.FAILED_REQUESTS)
+        return is_of_status or (self.is_open and self.until is None)
 
 
 class TimelineLine(Object, frozen=True, omit_defaults=False):

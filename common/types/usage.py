@@ -3,6 +3,8 @@ replies that are made from them.
 """
 
 import operator
+from collections import Counter
+from collections.abc import Mapping
 from typing import Annotated, Final, Generic, TypeVar
 
 import msgspec
@@ -54,6 +56,40 @@ class RequestCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return self if min(differences) < 0 else RequestCounts(*differences)
 
 
+class ServedRequests(msgspec.Struct, frozen=True, array_like=True):
+    """The requests that the proxies have sent to one task, or to the tasks of one version of a service."""
+
+    total: _Count = 0
+    #: The requests with a 5xx status.
+    errors: _Count = 0
+    #: How many requests have taken each time. WebSockets are left out.
+    durations_ms: dict[int, _Count] = {}
+
+    @classmethod
+    def of(cls, total: int, errors: int, durations_ms: Mapping[int, int]) -> "ServedRequests":
+        """Returns the counts with the times rounded to two significant digits, which bounds their number."""
+        rounded: Counter[int] = Counter()
+        for duration_ms, count in durations_ms.items():
+            rounded[round(duration_ms, 2 - len(str(duration_ms)))] += count
+        return cls(total, errors, dict(rounded))
+
+    def __add__(self, other: "ServedRequests") -> "ServedRequests":
+        durations_ms = dict(self.durations_ms)
+        for duration_ms, count in other.durations_ms.items():
+            durations_ms[duration_ms] = durations_ms.get(duration_ms, 0) + count
+        return ServedRequests(self.total + other.total, self.errors + other.errors, durations_ms)
+
+    @property
+    def p95_ms(self) -> int | None:
+        """The time that 95 % of the requests have not exceeded, or None if no request has a time."""
+        timed, faster = sum(self.durations_ms.values()), 0
+        for duration_ms, count in sorted(self.durations_ms.items()):
+            faster += count
+            if 100 * faster >= 95 * timed:
+                return duration_ms
+        return None
+
+
 class Sample(msgspec.Struct, frozen=True, array_like=True):
     """The resource usage that one node has measured in one step of 15 seconds, for its host and for each
     service.
@@ -76,6 +112,8 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     #: A directory on the file system whose space is given, and on that whose inodes are.
     disk_path: str = ""
     inodes_path: str = ""
+    #: The requests to the tasks in ``SampleQuery.versions``, by the key of their version.
+    versions: dict[str, ServedRequests] = {}
 
 
 class SampleQuery(Object, frozen=True):
@@ -85,6 +123,8 @@ class SampleQuery(Object, frozen=True):
 
     now_s: Annotated[float, msgspec.Meta(ge=0, le=1e12)]
     after_step: int
+    #: The tasks of the services that run two versions: a key for each task's version, by the task's ID.
+    versions: dict[str, str] = {}
 
 
 class SamplePage(msgspec.Struct, Generic[T], frozen=True):

@@ -4,7 +4,7 @@ from datetime import datetime
 
 from pyswarm.common.types.base import EPOCH, Object
 from pyswarm.common.types.domain_status import DomainStatus
-from pyswarm.common.types.status import Problem
+from pyswarm.common.types.status import CanaryTraffic, Problem
 
 
 class Rejection(Object, frozen=True):
@@ -64,6 +64,8 @@ class ServiceDiagnosis(Object, frozen=True):
     domains: tuple[DomainStatus, ...] = ()
     #: What the status says about the service's failing tasks or its failed update.
     problem: Problem | None = None
+    #: Set while the service has canaries.
+    traffic: CanaryTraffic | None = None
 
 
 class ServiceStatus(Object, frozen=True):

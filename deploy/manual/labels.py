@@ -11,6 +11,7 @@ from pyswarm.common.docker.engine_socket import KEEP_LABEL
 from pyswarm.common.docker.labels import MAX_LABEL_VALUE_CHARS
 from pyswarm.common.docker.path_labels import PATH_LABEL_PREFIX
 from pyswarm.common.domains.labels import PROXY_LABEL
+from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL
 from pyswarm.common.services.known_labels import KNOWN_LABELS
 from pyswarm.common.types import PREFER_LOCAL_LABEL
 from pyswarm.common.types.service import CANARY_LABEL
@@ -93,7 +94,7 @@ _DESCRIPTIONS = {
         "`http`, `h2c`", "`http`", "With `h2c`, speaks HTTP/2 to the tasks, as gRPC needs", "https.md"
     ),
     labels.DOMAIN_ERRORS_LABEL: LabelDescription(
-        "`warn`, `ignore`", "`warn`", "Warns if most responses have a 5xx status", "https.md"
+        "`warn`, `ignore`", "`warn`", "Lets 5xx responses cause a warning and fail a canary", "https.md"
     ),
     labels.PORTS_ALLOW_LABEL: LabelDescription(
         _NETWORKS, "Everybody", "Opens the published ports only to these clients", "networks.md#restricted-ports"
@@ -137,6 +138,9 @@ _DESCRIPTIONS = {
     ),
     CANARY_LABEL: LabelDescription(
         "A number of replicas", "`0`", "Updates this many replicas, and then waits for you", "services.md"
+    ),
+    PROMOTE_AFTER_LABEL: LabelDescription(
+        "A duration, such as `10m`", "None", "Promotes canaries that have been ready for this long", "services.md"
     ),
     PREFER_LOCAL_LABEL: LabelDescription(
         _SWITCH, "`false`", "Lets each host prefer its own tasks for a published port", "networks.md"

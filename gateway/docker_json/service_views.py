@@ -218,6 +218,7 @@ def service(
         "PulledImage": obj.pulled_image,
         "Schedule": _schedule(obj),
         "Canaries": obj.canaries and {"Slots": list(obj.canaries.slots)},
+        "Release": (obj.canaries or replicas) and obj.release_index,
     }
     if any(state.values()):
         view[EXTRAS] = {key: value for key, value in state.items() if value}

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt, is_number
-from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -31,8 +31,10 @@ async def start(request: web.Request) -> web.Response:
 
 
 async def promote(request: web.Request) -> web.Response:
-    """Lets a service's update go on from its canaries to all replicas, and does not wait for them."""
-    asked = pb.PromoteServiceRequest(ref=request.match_info["ref"])
+    """Lets a service's update go on from its canaries to all replicas, and does not wait for them. The query's
+    ``force`` overrides the verdict on the canaries' requests.
+    """
+    asked = pb.PromoteServiceRequest(ref=request.match_info["ref"], force=flag(request, "force"))
     await (await request.app[BACKEND].control()).call(calls.PROMOTE_SERVICE, asked)
     return web.Response(status=204)
 

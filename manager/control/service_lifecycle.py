@@ -6,9 +6,11 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.docker.image import is_image_reference
-from pyswarm.common.errors import InvalidArgument, Unavailable
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.canaries import promote_command
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import SECOND_NS, Service, Task
 from pyswarm.common.types.execs import ContainerSignal
@@ -19,10 +21,12 @@ from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.control.context import ControlHandlers
 from pyswarm.manager.control.engine_reach import require_rights_of
 from pyswarm.manager.control.handler_table import HandlerContext, handles
-from pyswarm.manager.control.services import promote
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
+from pyswarm.manager.monitoring.status.canaries import undo_command
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.features.stopped import restart_steps, started
+from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
+from pyswarm.manager.tasks.orchestrator.promotion import promote
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import SIGNAL_CONTAINER
@@ -81,9 +85,13 @@ class ServiceLifecycle(ControlHandlers):
     @handles(calls.PROMOTE_SERVICE)
     async def promote(self, request: pb.PromoteServiceRequest, _context: HandlerContext) -> pb.Empty:
         """Lets the service's update go on from its canaries to all replicas."""
-        await self._store.update(
-            lambda tx: promote(tx, _own_service(tx.view, request.ref)), reason="service promote"
-        )
+
+        def build(tx: Transaction) -> None:
+            service = _own_service(tx.view, request.ref)
+            require_promotable(tx.view, service, force=request.force)
+            promote(tx, service)
+
+        await self._store.update(build, reason="service promote")
         return pb.Empty()
 
     @handles(calls.SIGNAL_SERVICE)
@@ -138,6 +146,27 @@ class ServiceLifecycle(ControlHandlers):
                 errors += [f"task {t.name} got no signal: {failure}" for t in (batch[node_id], *by_node[node_id])]
                 by_node[node_id].clear()
         return errors
+
+
+def require_promotable(view: View, service: Service, *, force: bool = False) -> None:
+    """Raises FailedPrecondition if the service has no canaries, or if their failure has paused the update.
+    ``force`` overrides only the verdict on their requests.
+    """
+    name = service.spec.name
+    if service.canaries is None:
+        raise FailedPrecondition(f"service {name} has no canaries to promote")
+    if service.update_status is None or not is_halted(service):
+        return
+    undo = in_quotes(undo_command(view, service))
+    if not service.has_worse_canaries:
+        raise FailedPrecondition(
+            f"the update of {name} has failed, so it cannot be promoted: update the service again, or run {undo}"
+        )
+    if not force:
+        raise FailedPrecondition(
+            f"the update of {name} has failed, because {service.update_status.facts.reason}: go back with {undo}, "
+            f"or promote it anyway with {in_quotes(promote_command(name, force=True))}"
+        )
 
 
 def _own_service(view: View, ref: str) -> Service:

@@ -15,6 +15,7 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgu
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.services.canaries import promote_after_ns
 from pyswarm.common.services.domain_bypass import image_ports_of, without_new_bypass
 from pyswarm.common.services.meaning import only_takes_over
 from pyswarm.common.services.port_families import FAMILY_LABELS
@@ -22,7 +23,7 @@ from pyswarm.common.services.published_ports import (
     kept_by_rollback,
     with_present_addresses,
 )
-from pyswarm.common.services.service_versions import with_canary_count
+from pyswarm.common.services.service_versions import with_canary_settings
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
     GivenAuth,
@@ -31,6 +32,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     timestamp,
 )
+from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.external_files import with_external_files
@@ -65,7 +67,6 @@ from pyswarm.manager.control.volumes.existing import ExistingVolumes, find_exist
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.started_empty import empty_start_warnings
 from pyswarm.manager.control.volumes.warnings import VolumeWarnings
-from pyswarm.manager.monitoring.status.canaries import undo_command
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.fixed_addresses import ignored_address_warnings
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
@@ -92,7 +93,7 @@ from pyswarm.manager.tasks.images.survey import PlatformSurvey
 from pyswarm.manager.tasks.orchestrator.features.stopped import started
 from pyswarm.manager.tasks.orchestrator.plan_rollback import has_gone_back, rolling_back
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
-from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change, promoted
+from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.proto.control import calls
@@ -292,7 +293,7 @@ class ServiceChanges:
     ) -> StoredService:
         """Rolls a service back: swaps its current and its previous spec, and by default with them the registry
         credentials. A label that restricts who reaches the service's domains or ports is kept if the previous spec
-        would have those domains or ports without that restriction. The addresses of ports and the number of
+        would have those domains or ports without that restriction. The addresses of ports and the settings of
         canaries are kept too, and a port that would bypass such a restriction stays closed.
         """
         warnings: list[str] = []
@@ -316,7 +317,7 @@ class ServiceChanges:
             if kept := kept_by_rollback(service.spec, spec):
                 update = quoted_command("pyswarm service update", *_removing_options(kept), name)
                 warnings.append(f"a rollback never removes {' and '.join(kept)}: {update} does")
-            protected = with_canary_count(replace(spec, labels=spec.labels | kept), service.spec)
+            protected = with_canary_settings(replace(spec, labels=spec.labels | kept), service.spec)
             spec = without_new_bypass(protected, service.spec, image_ports_of(view.tasks.by_service(service.id)))
             if spec != protected:
                 warnings.append("a rollback publishes no port that would bypass the protection of a domain")
@@ -324,6 +325,12 @@ class ServiceChanges:
                 count = option("--update-canary", str(previous.canary_count))
                 update = quoted_command("pyswarm service update", count, name)
                 warnings.append(f"a rollback keeps the number of canaries: change it with {update}")
+            if spec == service.spec and (after_ns := promote_after_ns(previous.labels)) != promote_after_ns(
+                spec.labels
+            ):
+                after = option("--update-promote-after", go_duration(after_ns))
+                update = quoted_command("pyswarm service update", after, name)
+                warnings.append(f"a rollback keeps the time until canaries are promoted: change it with {update}")
             # A rollback that keeps all that the canaries have changed still ends their wait.
             if spec == service.spec and warnings and service.canaries is None:
                 raise FailedPrecondition("; ".join(warnings))
@@ -444,15 +451,6 @@ class ServiceChanges:
             return list(loss_warnings(tx.view, callers_view(tx.view), service))
 
         return await self._store.update(build, reason="service remove")
-
-
-def promote(tx: Transaction, service: Service) -> None:
-    """Lets the service's update go on from its canaries, and releases what only the stable version had. Raises
-    FailedPrecondition if the service has no canaries, or if they have failed.
-    """
-    changed = allocate_endpoint(tx.view, promoted(service, tx.now, undo_command(tx.view, service)))
-    update_closed_paths(tx, service, changed)
-    tx.update(changed)
 
 
 class NewService(NamedTuple):

@@ -19,6 +19,7 @@ from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volumes.copies import VolumeCopies
+from pyswarm.manager.monitoring.status.canaries import canary_traffic
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.own_failures import failure_notes
 from pyswarm.manager.monitoring.status.running_faults import memory_kill_note
@@ -110,6 +111,9 @@ class WhyControl(ControlHandlers):
             copies=tuple(await self._copies.of(service, asked[0].slot if slot else None)),
             domains=() if slot else await self._domains.diagnose(service),
             problem=problem,
+            traffic=canary_traffic(view, service, self._status.comparison_of(service))
+            if service.canaries
+            else None,
         )
 
     async def _advice_on_lost_hosts(self, view: View, service: Service) -> list[str]:

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.proxy import challenges, direct, grpc, hold, logins, options, uploads
-from pyswarm.overlay.proxy.log_format import log_lines, task_log_lines
+from pyswarm.overlay.proxy.log_format import TASK_LOG_RULE, log_lines
 from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
 from pyswarm.overlay.proxy.state import ProxyBackend, ProxyState, ServerKey, digest, holding
 from pyswarm.overlay.proxy.wildcards import exclusions, with_inherited_paths
@@ -309,7 +309,7 @@ def _configuration(state: ProxyState, can_abort: bool) -> Iterator[str]:
         f"errorfile 502 {_NO_ANSWER_FILE}",
         *(f"{_error(status)} hdr {_FAILURE_HEADER} {ended}" for status, ended in _FAILURES.items()),
     )
-    yield from _section("frontend tasks", *_tasks_frontend(state.settings, can_abort))
+    yield from _section("frontend tasks", *_tasks_frontend(can_abort))
     yield from _section(
         f"backend {WEBSOCKETS_TABLE}", "stick-table type string len 80 size 100k expire 1s store conn_cur"
     )
@@ -380,7 +380,7 @@ def _web_frontend(settings: ProxySettings, can_abort: bool) -> Iterator[str]:
     yield "default_backend to_tasks"
 
 
-def _tasks_frontend(settings: ProxySettings, can_abort: bool) -> Iterator[str]:
+def _tasks_frontend(can_abort: bool) -> Iterator[str]:
     """Yields the configuration lines of haproxy's second frontend, ``tasks``, which receives requests from the
     clients' frontend. It applies a domain's allowlist, password and sticky sessions, and chooses the backend.
     """
@@ -391,7 +391,7 @@ def _tasks_frontend(settings: ProxySettings, can_abort: bool) -> Iterator[str]:
     yield from direct.task_rules(can_abort=can_abort)
     yield from hold.TASK_RULES
     yield grpc.TASK_RULE
-    yield from task_log_lines(settings.access_log)
+    yield TASK_LOG_RULE
     yield "use_backend %[var(txn.route),field(1,:)]"
 
 

@@ -2,9 +2,9 @@
 made. Pure.
 
 A line begins with a summary: service, status, duration, and haproxy's termination state in the clients' frontend.
-If the second frontend, which chooses the task, has reported a failure, its termination state comes next. With the
-access log on, a tab and the details follow. haproxy's own statistics would not do: they have no histogram, and
-each reload resets them.
+If the second frontend, which chooses the task, has reported a failure, its termination state comes next. The
+summary ends with the task's ID. With the access log on, a tab and the details follow. haproxy's own statistics
+would not do: they have no histogram, and each reload resets them.
 """
 
 import re
@@ -37,10 +37,11 @@ _OWN_ANSWER_STATES = (b"L", b"P")
 _PROTECTION_STATUSES = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS)
 _SERVER_HEADER = "pyswarm-server"
 
-_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts%[var(txn.failure),url_enc]"
-#: Matches a line's summary. The termination states are optional: a worker runs until its last connection ends,
-#: also across upgrades, and keeps the log format with which it was started.
-_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d{1,12})(?: ([A-Za-z-]{2})(\S*))?")
+#: A server's name begins with its task's ID and a dot (``state.server_name``).
+_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts%[var(txn.failure),url_enc] %[var(txn.log_server),field(1,.)]"
+#: Matches a line's summary. The termination states and the task are optional: a worker runs until its last
+#: connection ends, also across upgrades, and keeps the log format with which it was started.
+_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d{1,12})(?: ([A-Za-z-]{2})(\S*)(?: (?:(\w+)|\S*))?)?")
 #: The format of a line's details. Only the last field can contain spaces, so a client cannot shift the other
 #: fields.
 _DETAILS_FORMAT = (
@@ -61,21 +62,34 @@ class TaskConnection(Enum):
 
 class LoggedRequest(NamedTuple):
     """The summary of a finished request, as haproxy has logged it. ``service`` is empty if the request matched no
-    service.
+    service, and ``task_id`` if the request went to no task.
     """
 
     service: str
     status: int
     duration_ms: int
     connection: TaskConnection = TaskConnection.UNKNOWN
+    task_id: str = ""
+
+
+#: The rule by which the frontend that chooses the task tells the clients' frontend its choice. A request that had
+#: to wait for a ready task passes that frontend twice, and goes to the server ``hold`` the first time.
+TASK_LOG_RULE = f"http-after-response set-header {_SERVER_HEADER} %s unless {{ srv_name -m str {hold.SERVER} }}"
 
 
 def log_lines(access_log: bool) -> tuple[str, ...]:
     """Returns the haproxy configuration lines that make the clients' frontend log each request: service, status,
-    duration and termination states. If ``access_log`` is true, details such as the client, method and URI follow.
+    duration, termination states and task. With ``access_log``, details such as the client, method and URI follow.
     That frontend has to set ``txn.service``, ``txn.client`` and ``txn.failure``.
     """
-    common = (f"log stdout len {_MAX_LINE_BYTES} format raw local0 info", "option dontlognull")
+    common = (
+        f"log stdout len {_MAX_LINE_BYTES} format raw local0 info",
+        "option dontlognull",
+        f"http-response set-var(txn.log_server) res.hdr({_SERVER_HEADER})",
+        f"http-response del-header {_SERVER_HEADER}",
+        # On the direct path, the server is the task.
+        "http-after-response set-var(txn.log_server) srv_name if { srv_name -m sub . }",
+    )
     if not access_log:
         return (*common, f'log-format "{_SUMMARY_FORMAT}"')
     return (
@@ -83,23 +97,7 @@ def log_lines(access_log: bool) -> tuple[str, ...]:
         f'log-format "{_SUMMARY_FORMAT}\\t{_DETAILS_FORMAT}"',
         "http-request set-var(txn.log_host) req.fhdr(host),bytes(0,260)",
         "http-request set-var(txn.log_agent) req.fhdr(user-agent),bytes(0,512)",
-        f"http-response set-var(txn.log_server) res.hdr({_SERVER_HEADER})",
-        f"http-response del-header {_SERVER_HEADER}",
-        # On the direct path, the server is the task.
-        "http-after-response set-var(txn.log_server) srv_name if { srv_name -m sub . }",
     )
-
-
-def task_log_lines(access_log: bool) -> tuple[str, ...]:
-    """Returns the haproxy configuration lines by which the frontend that chooses the task puts the chosen server's
-    name into a response header, for the access log. Returns none without ``access_log``.
-
-    A request that had to wait for a ready task passes that frontend twice, and goes to the server ``hold`` the
-    first time. That server is not put into the header.
-    """
-    if not access_log:
-        return ()
-    return (f"http-after-response set-header {_SERVER_HEADER} %s unless {{ srv_name -m str {hold.SERVER} }}",)
 
 
 def parse_summary(text: bytes) -> LoggedRequest | None:
@@ -113,7 +111,8 @@ def parse_summary(text: bytes) -> LoggedRequest | None:
     if status <= 0 or state in _ABANDONED_STATES:
         status = ABANDONED
     connection = _connection(status, state, second_state)
-    return LoggedRequest(_empty_if_missing(found[1].decode()), status, max(int(found[3]), 0), connection)
+    service, task_id = _empty_if_missing(found[1].decode()), (found[6] or b"").decode()
+    return LoggedRequest(service, status, max(int(found[3]), 0), connection, task_id)
 
 
 def _connection(status: int, state: bytes, second_state: bytes) -> TaskConnection:

@@ -1,7 +1,7 @@
-"""The Prometheus metrics of the requests that this host's proxy has served."""
+"""Counts the requests that this host's proxy has served, for Prometheus and for the leader."""
 
 from bisect import bisect_left
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 
 from pyswarm.common.runtime.metric_labels import PublicLabel
-from pyswarm.common.types.usage import RequestCounts
+from pyswarm.common.types.usage import RequestCounts, ServedRequests
 from pyswarm.overlay.proxy.log_format import ABANDONED, LoggedRequest, TaskConnection
 
 _BUCKETS_MS = (5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000)
@@ -28,6 +28,13 @@ class _Requests:
     total_ms: int = 0
 
 
+@dataclass
+class _TaskRequests:
+    total: int = 0
+    errors: int = 0
+    durations_ms: Counter[int] = field(default_factory=Counter)
+
+
 class RequestMetrics(Collector):
     """A Prometheus collector of the proxy's request counts and durations, by service. It can count many equal
     requests at once, which the library's own histogram cannot.
@@ -36,13 +43,16 @@ class RequestMetrics(Collector):
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         self._codes: Counter[str] = Counter()
         self._services: dict[str, _Requests] = {}
+        #: The requests since the last call of ``take_by_task``, by task ID. They are no metrics, because each
+        #: deployment would add series.
+        self._tasks: defaultdict[str, _TaskRequests] = defaultdict(_TaskRequests)
         #: Lines that the access log has lost, because writing has failed or was too slow.
         self.dropped_lines = 0
         if collectors is not None:
             collectors.register(self)
 
     def add(self, request: LoggedRequest, count: int) -> None:
-        """Adds ``count`` requests with the same service, status and duration to the metrics."""
+        """Adds ``count`` requests with the same service, task, status and duration to the metrics."""
         # A task can respond with any three digits, and each would be a series.
         code = str(request.status) if request.status in _KNOWN_CODES else f"{request.status // 100}xx"
         self._codes[code] += count
@@ -51,10 +61,24 @@ class RequestMetrics(Collector):
         service = self._services.get(request.service) or self._services.setdefault(request.service, _Requests())
         service.codes[code] += count
         service.connections[request.connection] += count
+        task = self._tasks[request.task_id]
+        task.total += count
+        if request.status // 100 == 5:
+            task.errors += count
         # How long a WebSocket stayed open is no latency.
         if request.status != HTTPStatus.SWITCHING_PROTOCOLS:
             service.buckets[bisect_left(_BUCKETS_MS, request.duration_ms)] += count
             service.total_ms += request.duration_ms * count
+            task.durations_ms[request.duration_ms] += count
+
+    def take_by_task(self) -> dict[str, ServedRequests]:
+        """Returns the requests that have gone to each task since the last call, by the task's ID."""
+        tasks, self._tasks = self._tasks, defaultdict(_TaskRequests)
+        return {
+            task_id: ServedRequests.of(task.total, task.errors, task.durations_ms)
+            for task_id, task in tasks.items()
+            if task_id
+        }
 
     def retain(self, services: Collection[str]) -> None:
         """Drops the metrics of all services whose names are not in ``services``."""

@@ -5,7 +5,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-#: The size of the pipe, which is the most that Linux allows by default. It holds some 50,000 requests, or 5,000
+#: The size of the pipe, which is the most that Linux allows by default. It holds some 20,000 requests, or 4,000
 #: with the access log's details.
 PIPE_BYTES = 1024 * 1024
 

@@ -709,10 +709,12 @@ class StartServiceRequest(_message.Message):
     def __init__(self, ref: _Optional[str] = ...) -> None: ...
 
 class PromoteServiceRequest(_message.Message):
-    __slots__ = ("ref",)
+    __slots__ = ("ref", "force")
     REF_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     ref: str
-    def __init__(self, ref: _Optional[str] = ...) -> None: ...
+    force: bool
+    def __init__(self, ref: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class MoveTaskRequest(_message.Message):
     __slots__ = ("ref", "slot", "node")

@@ -1,7 +1,11 @@
-"""A canary gets its share of the requests, and is promoted and rolled back without a failed request."""
+"""A canary gets its share of the requests, and is promoted and rolled back without a failed request. The
+leader does both by itself, by what the visitors get.
+"""
 
+import re
 import subprocess
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -89,3 +93,79 @@ def test_a_canary_under_load_is_promoted_and_rolled_back(swarm: Cluster) -> None
             assert next_answers(answers).keys() == {"v2"}
     print(Counter(answers))
     assert set(answers) == {"v1", "v2", "v3"}
+
+
+#: Answers FAILING of every ten requests with 500, except for those of the health check.
+_FLAKY_SERVER = r"""trap exit TERM; mkdir -p /tmp/www/cgi-bin; touch /tmp/www/health
+cat >/tmp/www/cgi-bin/index.cgi <<'PAGE'
+#!/bin/sh
+echo >>/tmp/count
+[ $(($(wc -l </tmp/count) * FAILING % 10)) -lt $FAILING ] && printf 'Status: 500 Internal Server Error\r\n'
+printf 'Content-Type: text/plain\r\n\r\n%s\n' $VERSION
+PAGE
+chmod +x /tmp/www/cgi-bin/index.cgi; httpd -f -p 80 -h /tmp/www & wait"""
+
+
+@contextmanager
+def three_requests_a_second(swarm: Cluster) -> Iterator[None]:
+    """Sends one request a second to the first host, and two to the second."""
+    clients = []
+    try:
+        for rate, host in enumerate(swarm.hosts, start=1):
+            curl = ("curl", "-sk", "--noproxy", "*", "--resolve", f"{DOMAIN}:443:{swarm.lab.ip(host)}")
+            paced = ("--rate", f"{rate}/s", f"https://{DOMAIN}/?[1-9999]")
+            command = ("ip", "netns", "exec", swarm.lab.netns("sw"), *curl, *paced)
+            clients.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+        yield
+    finally:
+        for client in clients:
+            client.kill()
+            client.wait()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_the_requests_decide_about_a_release_without_a_command(swarm: Cluster) -> None:
+    def pyswarm(*words: str, code: int = 0) -> str:
+        done = swarm.lab.sh("h1", "pyswarm", *words, timeout_s=300, check=False)
+        print(done.stdout, done.stderr)
+        assert done.returncode == code
+        return done.stdout + done.stderr
+
+    def versions() -> list[str]:
+        ids = pyswarm("service", "ps", "-q", "--filter=desired-state=running", "web").split()
+        tasks = swarm.lab.sh("h1", "docker", "inspect", "--type=task", "-f", "{{.Spec.ContainerSpec.Env}}", *ids)
+        return re.findall(r"VERSION=(\w+)", tasks.stdout)
+
+    options = ("--replicas=3", "--update-canary=1", "--update-failure-action=rollback", f"--domain={DOMAIN}")
+    health = ("--health-cmd=wget -q -O- http://127.0.0.1/health", "--health-interval=2s")
+    server = ("busybox:latest", "sh", "-c", _FLAKY_SERVER)
+    create_service(swarm, "web", *options, *health, "--env=VERSION=v1", "--env=FAILING=0", server=server)
+    swarm.wait_running("web", 3)
+    HttpsClient(swarm.lab, DOMAIN, swarm_root(swarm)).wait_served(swarm.hosts)
+    bad_release = ("--env-add=VERSION=bad", "--env-add=FAILING=3")
+
+    with three_requests_a_second(swarm):
+        with step("a release that fails three requests in ten is rolled back"):
+            began_s = time.monotonic()
+            said = pyswarm("service", "update", "--update-promote-after=10m", *bad_release, "web", code=1)
+            print(f"rolled back after {time.monotonic() - began_s:.0f} s")
+            assert time.monotonic() - began_s < 120
+            figures = r"the canaries answered \d+ of \d+ requests with a 5xx status, and the stable replicas 0 of"
+            assert re.search(f"rolled back: {figures}", said)
+            assert re.search(f"Update rolled back: {figures}", pyswarm("timeline", "--format={{.Text}}"))
+            assert versions() == ["v1"] * 3
+        with step("a good release is promoted by itself"), ThreadPoolExecutor() as pool:
+            update = pool.submit(
+                pyswarm, "service", "update", "--update-promote-after=1m", "--env-add=VERSION=v2", "web"
+            )
+            counted = re.compile(r"Canary: [1-9]\d* requests, 0 with 5xx \(0.0 %\), p95 \d+ ms")
+            wait_until(lambda: counted.search(pyswarm("service", "why", "web")), 60, "the requests are counted")
+            assert counted.search(pyswarm("status"))
+            assert "web: promoted" in update.result()
+            assert versions() == ["v2"] * 3
+        with step("without canaries, the bad release is a spell on the timeline"):
+            pyswarm("service", "update", "--update-canary=0", "--update-promote-after=0", *bad_release, "web")
+            spell = re.compile(r"\d+ of \d+ requests have ended with a 5xx status")
+            wait_until(lambda: spell.search(pyswarm("timeline", "--format={{.Text}}")), 150, "the spell is told")
+            assert f"Domain {DOMAIN} answers many requests with an error" in pyswarm("status")

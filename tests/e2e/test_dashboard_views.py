@@ -178,6 +178,7 @@ def test_an_update_is_followed_slot_by_slot_paused_and_rolled_back(swarm: Cluste
 def test_the_wait_of_a_canary_is_shown_and_is_no_failure(swarm: Cluster, page: Page) -> None:
     pyswarm(swarm, "service", "update", "--update-canary=1", "--update-monitor=1s", "--env-add=NEW=1", "shop_web")
     shows(page, "/", " promote shop")
+    shows(page, "/", "canary: 0 requests")
     shows(page, "/services/shop_web", "awaits promotion")
     expect(page.get_by_role("main")).not_to_contain_text("update paused")
     pyswarm(swarm, "service", "rollback", "shop_web")

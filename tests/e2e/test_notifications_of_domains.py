@@ -57,7 +57,7 @@ request = urllib.request.Request("http://127.0.0.1:9323/metrics", None, headers)
 print(urllib.request.urlopen(request).read().decode())
 """
 _DEAF = "Domain blog.test is unavailable"
-_BROKEN = "Domain wiki.test answers most requests with an error"
+_BROKEN = "Domain wiki.test answers many requests with an error"
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """Metrics and access log of a real haproxy."""
 
 import json
+from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -103,6 +104,21 @@ async def test_failed_connections_are_told_from_the_answers_of_tasks_and_of_the_
     assert [await bench.task_of("shop.test", "/", method) for method in ("GET", "POST")] == [503, 503]
     await until(lambda: seen.count("shop", 503) == 3, "all are counted")
     assert seen.metrics.totals() == {"shop": RequestCounts(total=5, errors=3, connected=2, unconnected=2)}
+
+
+async def test_each_tasks_requests_are_counted_on_both_paths_without_the_access_log(seen: Observed) -> None:
+    bench = seen.bench
+    await bench.serve(route("shop", "shop.test", await bench.app("task1"), await bench.app("task2")))
+    answers = [await bench.task_of("shop.test", "/", method) for method in ("GET", "GET", "POST", "POST", "POST")]
+    assert [await bench.task_of("shop.test", "/status/500", method) for method in ("GET", "POST")] == [500, 500]
+    assert (await bench.raw(None, "shop.test")).status == 308
+    await until(lambda: seen.count("shop", 308) == 1, "all are counted")
+    served = seen.metrics.take_by_task()
+    assert {task: counts.total - counts.errors for task, counts in served.items()} == Counter(answers)
+    assert sum(counts.errors for counts in served.values()) == 2
+    assert seen.metrics.take_by_task() == {}
+    reply = await bench.raw("shop.test", "shop.test", "/", "Upgrade: other")
+    assert not [name for name in reply.headers if name.startswith("pyswarm")]
 
 
 async def test_a_client_that_leaves_is_not_counted_as_a_bad_request(seen: Observed) -> None:

@@ -45,9 +45,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "failed-canary-not-promoted",
         "an update whose canary has failed is not promoted",
-        "promoted",
-        "is_halted(service)",
-        "False",
+        "require_promotable",
+        "not is_halted(service)",
+        "True",
         _CANARIES,
     ),
     safeguard(

@@ -41,7 +41,7 @@ from pyswarm.common.types.network import NetworkIsolation
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.common.types.refusals import HostRefusals
-from pyswarm.common.types.usage import RequestCounts
+from pyswarm.common.types.usage import RequestCounts, ServedRequests
 from pyswarm.overlay.api import AcceptQueues, BandwidthLimits, LocalIsolation, LocalNetwork, OverlayError, Sender
 from support.deadline import Deadline
 
@@ -237,6 +237,9 @@ class RememberingOverlay:
         return [record for record in self.refused if record.network_id in network_ids]
 
     def request_totals(self) -> Mapping[str, RequestCounts]:
+        return {}
+
+    def take_task_requests(self) -> Mapping[str, ServedRequests]:
         return {}
 
     async def restrict_ports(self, task_id: str) -> None:

@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import SampledContainer, UsageSampler
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types.usage import RequestCounts
+from pyswarm.common.types.usage import RequestCounts, ServedRequests
 
 MIB = 1024 * 1024
 
@@ -19,11 +19,14 @@ class SampledHost:
         self._root = root
         self.containers: dict[str, SampledContainer] = {}
         self.requests: dict[str, RequestCounts] = {}
+        #: What the proxy sends to each task in every step.
+        self.task_requests: dict[str, ServedRequests] = {}
         self.sampler = UsageSampler(
             clock,
             KernelCounters(root),
             containers=lambda: list(self.containers.values()),
             requests=lambda: dict(self.requests),
+            take_task_requests=lambda: dict(self.task_requests),
             data_dirs=lambda: [str(root / "engine"), str(root), str(root / "missing")],
         )
         self.set_host(0)

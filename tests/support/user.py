@@ -3,7 +3,9 @@
 from typing import Any
 
 from pyswarm.common.types import Service, Task
-from pyswarm.manager.control.services import ServiceChanges, promote
+from pyswarm.manager.control.service_lifecycle import require_promotable
+from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.tasks.orchestrator.promotion import promote
 from support.swarm import Swarm, service_spec
 
 
@@ -26,7 +28,8 @@ class User:
     async def roll_back(self, name: str) -> Service:
         return (await self.actions.rollback(name, self.service(name).version.index)).service
 
-    async def promote(self, name: str) -> None:
+    async def promote(self, name: str, *, force: bool = False) -> None:
+        require_promotable(self.swarm.store.view, self.service(name), force=force)
         await self.swarm.store.update(lambda tx: promote(tx, self.service(name)))
 
     def service(self, name: str) -> Service:

@@ -12,13 +12,23 @@ from pathlib import Path
 from typing import NamedTuple, cast
 
 import msgspec
+from msgspec.structs import replace
 
 from pyswarm.agent.host.usage.kernel import Cgroup, Counters, KernelCounters
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.nodes.disk_space import is_full, is_nearly_full, lacks_inodes
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types.usage import STEP_S, STEPS, RequestCounts, Sample, SamplePage, SampleQuery, Used
+from pyswarm.common.types.usage import (
+    STEP_S,
+    STEPS,
+    RequestCounts,
+    Sample,
+    SamplePage,
+    SampleQuery,
+    ServedRequests,
+    Used,
+)
 from pyswarm.proto import queries
 
 log = get_logger("agent")
@@ -76,6 +86,7 @@ class UsageSampler:
         *,
         containers: Callable[[], Sequence[SampledContainer]],
         requests: Callable[[], Mapping[str, RequestCounts]],
+        take_task_requests: Callable[[], Mapping[str, ServedRequests]],
         data_dirs: Callable[[], Sequence[str]],
         trash_bytes: Callable[[Path], int] = lambda _directory: 0,
     ) -> None:
@@ -83,6 +94,7 @@ class UsageSampler:
         self._kernel = kernel
         self._containers = containers
         self._requests = requests
+        self._take_task_requests = take_task_requests
         self._data_dirs = data_dirs
         self._trash_bytes = trash_bytes
         #: The leader's time minus the monotonic time. Until a leader asks, this host's clock stands in.
@@ -92,6 +104,10 @@ class UsageSampler:
         self._has_warned = False
         #: The samples with their monotonic times. They are kept encoded, which takes a third of the memory.
         self._samples: deque[tuple[float, msgspec.Raw]] = deque(maxlen=STEPS)
+        #: The versions of tasks that the leader has last named.
+        self._versions: Mapping[str, str] = {}
+        #: The newest sample, and its requests by task. The leader names a new canary only after its first step.
+        self._newest: tuple[Sample, Mapping[str, ServedRequests]] | None = None
 
     def register_queries(self, handlers: QueryHandlers) -> None:
         """Registers the handler of the leader's query for usage samples."""
@@ -112,6 +128,7 @@ class UsageSampler:
         reading, if there was one.
         """
         sources = (self._clock.monotonic(), self._containers(), self._requests(), self._data_dirs())
+        task_requests = self._take_task_requests()
         try:
             reading = await asyncio.to_thread(self._read, *sources)
         except (OSError, ValueError) as exc:
@@ -124,9 +141,17 @@ class UsageSampler:
                 self._warn_once("cannot read the cgroups of containers, so plots and metrics lack them", reason)
             else:
                 self._has_warned = False
-            encoded = msgspec.msgpack.encode(_sample(self._previous, reading))
-            self._samples.append((reading.at_s, msgspec.Raw(encoded)))
+            self._newest = _sample(self._previous, reading), task_requests
+            self._samples.append((reading.at_s, self._encoded(*self._newest)))
         self._previous = reading
+
+    def _encoded(self, sample: Sample, task_requests: Mapping[str, ServedRequests]) -> msgspec.Raw:
+        """Returns the encoded sample, with the requests of the versions that the leader has named."""
+        by_version: dict[str, ServedRequests] = {}
+        for task_id, served in task_requests.items():
+            if version := self._versions.get(task_id):
+                by_version[version] = by_version.get(version, ServedRequests()) + served
+        return msgspec.Raw(msgspec.msgpack.encode(replace(sample, versions=by_version)))
 
     def _warn_once(self, text: str, reason: str) -> None:
         if not self._has_warned:
@@ -139,6 +164,9 @@ class UsageSampler:
         this host's clock and the leader's, whose time the query carries.
         """
         self._offset_s = query.now_s - self._clock.monotonic()
+        earlier, self._versions = self._versions, query.versions
+        if self._newest is not None and query.versions != earlier:
+            self._samples[-1] = self._samples[-1][0], self._encoded(*self._newest)
         found: list[tuple[int, msgspec.Raw]] = []
         size_bytes = 0
         for at_s, sample in self._samples:

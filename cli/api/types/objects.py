@@ -45,6 +45,7 @@ class ServiceState(TypedDict, total=False):
     PulledImage: str
     Schedule: ScheduleStatus
     Canaries: Canaries
+    Release: int
     Replicas: list[ReplicaVerdict]
 
 

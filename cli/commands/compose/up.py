@@ -2,6 +2,8 @@
 healthy.
 """
 
+import math
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Literal
@@ -92,6 +94,7 @@ def up(
     from pyswarm.cli.deploy.waiting.image_copies import wait_for_copies
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
     from pyswarm.cli.specs.certificates import warn_if_untrusted
+    from pyswarm.cli.tasks.progress.promotion import pending_promotions, wait_for_project_promotions
 
     if build and options["no_build"]:
         raise UsageError("--build and --no-build are incompatible")
@@ -136,6 +139,8 @@ def up(
         specs = [spec for spec in translation.stack.services if spec["Name"] not in choices.left_out]
         warn_of_open_databases(specs)
         names, snapshot = sorted(spec["Name"] for spec in specs), plan.before
+        pending = pending_promotions(client, specs, snapshot.services.values()) if waits else []
+        deadline_s = time.monotonic() + (wait_timeout or math.inf)
         if waits:
             way_back = recorder.way_back if choices.move_in is None else _way_back_from_move
             with recorder.waiting():
@@ -164,6 +169,9 @@ def up(
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)
     news.count_old()
+    wait_for_project_promotions(
+        client, project.name, pending, recorder.way_back, timeout_s=deadline_s - time.monotonic()
+    )
 
 
 def _conclude(

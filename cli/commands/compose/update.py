@@ -40,6 +40,7 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
     from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
     from pyswarm.cli.deploy.stack.order import in_order
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
+    from pyswarm.cli.tasks.progress.promotion import pending_promotions, wait_for_project_promotions
 
     project = project_name()
     with project_lock(client, project, f"{typed_group()} update") as lock:
@@ -55,6 +56,7 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
         with recorder.applying():
             for spec in in_order(specs, before.services):
                 _send(client, before.services[spec["Name"]], spec)
+        pending = pending_promotions(client, specs, before.services.values())
         with recorder.waiting():
             names = [spec["Name"] for spec in specs]
             after = wait_until_up(client, project, names, before, is_changed=True, way_back=recorder.way_back)
@@ -62,6 +64,7 @@ def update(client: Client, update_id: str, no_backup: bool) -> None:
     noun = project_noun().capitalize()
     conclude(f"{noun} {project} runs the rehearsed images{' on its canaries' if advice else ''}")
     advise(*advice)
+    wait_for_project_promotions(client, project, pending, recorder.way_back)
 
 
 def _with_new_image(service: Service, change: Any, resolver: ImageResolver) -> ServiceSpec:

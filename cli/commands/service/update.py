@@ -32,6 +32,7 @@ from pyswarm.cli.specs.secrets_configs import CONFIG, SECRET, change
 from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.cli.specs.values import LABEL
 from pyswarm.cli.tasks.progress.convergence import wait_converged
+from pyswarm.cli.tasks.progress.promotion import pending_promotions, wait_for_promotions
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.text import escaped
@@ -126,7 +127,8 @@ def update(client: Client, service: str, **given: Any) -> None:
     emit(service)
     addresses = address_lines(client, found["ID"], given["domain_add"])
     if not given["detach"]:
-        wait_converged(
+        pending = pending_promotions(client, [spec], [found])
+        has_converged = wait_converged(
             client,
             found["ID"],
             quiet=given["quiet"],
@@ -134,17 +136,20 @@ def update(client: Client, service: str, **given: Any) -> None:
             is_forced=given["force"],
             last_lines=addresses,
         )
+        if has_converged:
+            wait_for_promotions(client, pending, quiet=given["quiet"])
 
 
 @command("promote", "pyswarm service promote web")
 @click.argument("service", metavar="SERVICE")
 @click.option("-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for convergence")
+@click.option("--force", is_flag=True, help="Promote canaries that have failed more requests than the others")
 @click.option("-q", "--quiet", is_flag=True, help="Suppress progress output")
 @pass_client
-def promote(client: Client, service: str, detach: bool, quiet: bool) -> None:
+def promote(client: Client, service: str, detach: bool, force: bool, quiet: bool) -> None:
     """Give the version of the canaries to all replicas."""
     found = client.one("services", service)
-    client.post(f"/pyswarm/services/{found['ID']}/promote")
+    client.post(f"/pyswarm/services/{found['ID']}/promote", force=str(int(force)))
     emit(service)
     if not (detach or is_stopped(found)):
         wait_converged(client, found["ID"], quiet=quiet)

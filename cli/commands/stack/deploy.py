@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +16,7 @@ from pyswarm.cli.parsing.typed_command import STACK_KEY
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import fail_with
 from pyswarm.cli.tasks.progress.convergence import wait_all_converged
+from pyswarm.cli.tasks.progress.promotion import pending_promotions, wait_for_project_promotions
 
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.planning.plan import ProjectPlan
@@ -64,11 +66,20 @@ def deploy(
             recorder.begin(describe(stack, Path(files[0]).parent, plan, ()), backup_ids, from_files=True)
         with recorder.applying():
             ids = planner.apply()
+        pending = (
+            pending_promotions(client, plan.steps.services, plan.before.services.values())
+            if detach is False
+            else []
+        )
         # As in Docker Swarm, the wait may never end, and must not hold up the deployment that repairs the stack.
         locked.close()
         if detach is False:
+            services = {service_id: service_id for service_id in ids}
+            promotions = partial(
+                wait_for_project_promotions, client, stack, pending, recorder.way_back, quiet=quiet
+            )
             with recorder.waiting():
-                fail_with(wait_all_converged(client, {service_id: service_id for service_id in ids}, quiet))
+                fail_with(wait_all_converged(client, services, quiet, afterwards=promotions))
 
 
 def _back_up(client: Client, backup: DeploymentBackup, plan: ProjectPlan) -> tuple[str, ...]:

@@ -15,7 +15,7 @@ from pyswarm.cli.shared.json_objects import without_empty, without_none
 from pyswarm.cli.specs import capabilities
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 from pyswarm.cli.specs.values import parse_address, parse_search_domain
-from pyswarm.common.types.service import CANARY_LABEL
+from pyswarm.common.services.known_labels import CANARY_LABELS
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import (
@@ -30,8 +30,7 @@ if TYPE_CHECKING:
 
 def container(stack: str, key: str, service: Config, config: Config) -> ContainerSpec:
     """Returns the ``ContainerSpec`` for the service called ``key``. Raises InvalidValue."""
-    # The number of canaries becomes a label of the service, so that changing it replaces no task.
-    labels = {k: v for k, v in without_domain_labels(service.get("labels", {})).items() if k != CANARY_LABEL}
+    labels = {k: v for k, v in without_domain_labels(service.get("labels", {})).items() if k not in CANARY_LABELS}
     found: ContainerSpec = {"Image": service["image"], "Labels": labelled(stack, labels), **_same_values(service)}
     if found.get("Command") == []:
         # An empty list would mean the image's entry point; one empty word means none.

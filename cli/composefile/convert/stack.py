@@ -26,7 +26,7 @@ from pyswarm.cli.specs.mode import mode_with
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.labels import IMAGE_LABEL
 from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS, max_service_name_chars
-from pyswarm.common.types.service import CANARY_LABEL
+from pyswarm.common.services.known_labels import CANARY_LABELS
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import FileSpec, IPAMConfig, NetworkSpec
@@ -223,7 +223,7 @@ def _service(stack: str, key: str, service: Config, config: Config) -> ServiceSp
     if options := host_options(key, service):
         template["Pyswarm"] = options
     apply_plain_options(template, key, service)
-    canary = {label: value for label, value in service.get("labels", {}).items() if label == CANARY_LABEL}
+    canary = {label: value for label, value in service.get("labels", {}).items() if label in CANARY_LABELS}
     domains = domain_labels(stack, service, config.get("secrets", {}))
     spec: ServiceSpec = {
         "Name": name,

@@ -11,7 +11,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, ONE_OFF_LABEL, PORTS_ALLOW_LABEL
 from pyswarm.common.docker.object_names import MAX_SERVICE_NAME_CHARS
-from pyswarm.common.types.service import CANARY_LABEL
+from pyswarm.common.services.known_labels import CANARY_LABELS
 
 #: Keys that the job does not inherit, except ``ports`` with ``--service-ports``. They would send the service's
 #: requests to the job, run the job several times, or end it for not being the usual server.
@@ -60,7 +60,7 @@ def with_job(project: Project, job: OneOffJob) -> Project:
         **job.overrides,
         "image": project.image_of(job.service),
         "environment": {**given.get("environment", {}), **job.overrides.get("environment", {})},
-        "labels": {label: value for label, value in own_labels.items() if label != CANARY_LABEL},
+        "labels": {label: value for label, value in own_labels.items() if label not in CANARY_LABELS},
         "volumes": _with_own_anonymous_volumes(project, job.service),
         "networks": dict.fromkeys(given.get("networks", ())),
         "healthcheck": {"disable": True},

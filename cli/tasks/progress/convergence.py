@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.causes import update_facts
@@ -73,17 +73,22 @@ def wait_converged(
     return True
 
 
-def wait_all_converged(client: Client, services: dict[str, str], quiet: bool = False) -> list[str]:
+def wait_all_converged(
+    client: Client, services: dict[str, str], quiet: bool = False, afterwards: Callable[[], None] = lambda: None
+) -> list[str]:
     """Waits until one service after the other has converged, and returns an error line for each service whose wait
-    has failed. ``services`` maps ids to names. Ctrl-C ends the whole wait, and adds no error.
+    has failed. ``services`` maps ids to names. Ctrl-C ends the whole wait, and adds no error. ``afterwards`` is
+    called if all services have converged.
     """
-    errors = []
+    errors: list[str] = []
     for service_id, name in services.items():
         try:
             if not wait_converged(client, service_id, quiet=quiet):
-                break
+                return errors
         except CliError as exc:
             errors.append(f"{name}: {exc}")
+    if not errors:
+        afterwards()
     return errors
 
 
@@ -158,6 +163,14 @@ def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[No
     """Returns the service, the tasks of its current spec, and all nodes. While canaries await promotion, the
     tasks of the stable version count too. Raises CliError if the service was removed or stopped.
     """
+    service = awaited_service(client, service_id)
+    of_spec = {} if awaits_promotion(service) else {"_up-to-date": ["true"]}
+    tasks = client.listed("tasks", {"service": [service_id], **of_spec})
+    return service, tasks, client.listed("nodes")
+
+
+def awaited_service(client: Client, service_id: str) -> Service:
+    """Returns the service with its replicas. Raises CliError if the service was removed or stopped."""
     try:
         service = client.one("services", service_id, replicas="1")
     except DaemonError as exc:
@@ -166,6 +179,4 @@ def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[No
         raise
     if is_stopped(service):
         raise CliError("the service was stopped while it was being waited for")
-    of_spec = {} if awaits_promotion(service) else {"_up-to-date": ["true"]}
-    tasks = client.listed("tasks", {"service": [service_id], **of_spec})
-    return service, tasks, client.listed("nodes")
+    return service

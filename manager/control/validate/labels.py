@@ -12,11 +12,13 @@ from pyswarm.common.docker.path_labels import PATH_LABEL_PREFIX
 from pyswarm.common.docker.recorded_paths import normalized, source_of
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL, promote_after_ns
 from pyswarm.common.services.known_labels import MAX_WARNINGS, label_warnings
 from pyswarm.common.services.path_options import path_options
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.common.types.container import VolumeOptions
+from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.common.volumes.settings import SETTINGS
 
 MAX_KEY_CHARS: Final = 256
@@ -77,6 +79,11 @@ def service_label_warnings(spec: ServiceSpec) -> list[str]:
         *label_warnings(dict.fromkeys(key for volume in volumes for key in volume.labels), "volume"),
         *(warning for volume in volumes for warning in _labels_without_option(volume)),
     ]
+    if promote_after_ns(spec.labels) and not spec.canary_count:
+        found.append(
+            f"the label {PROMOTE_AFTER_LABEL} has no effect without canaries: add --update-canary or the label "
+            f"{CANARY_LABEL}"
+        )
     return list(dict.fromkeys(found))
 
 

@@ -4,6 +4,7 @@ one."""
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL, parse_promote_after
 from pyswarm.common.services.schedules import read_schedule
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import (
@@ -33,6 +34,7 @@ def check_mode(spec: ServiceSpec) -> None:
     if read_schedule(spec.labels) is not None and not mode.is_job:
         raise InvalidArgument("only a job can have a schedule: create it with --mode replicated-job or global-job")
     _check_canaries(spec)
+    _check_promote_after(spec)
     if mode.is_job:
         if spec.update_config is not None or spec.rollback_config is not None:
             raise InvalidArgument("Jobs may not have an update config")
@@ -51,6 +53,16 @@ def _check_canaries(spec: ServiceSpec) -> None:
         raise InvalidArgument(f'invalid label {CANARY_LABEL} "{excerpt(text)}": it must be a number of replicas')
     if spec.mode.is_job:
         raise InvalidArgument(f"a job cannot have canaries: leave out --update-canary or the label {CANARY_LABEL}")
+
+
+def _check_promote_after(spec: ServiceSpec) -> None:
+    text = spec.labels.get(PROMOTE_AFTER_LABEL, "0")
+    try:
+        parse_promote_after(text)
+    except ValueError:
+        raise InvalidArgument(
+            f'invalid label {PROMOTE_AFTER_LABEL} "{excerpt(text)}": it must be a duration, such as 10m'
+        ) from None
 
 
 def _check_number(number: int, negative: str) -> None:

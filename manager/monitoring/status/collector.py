@@ -40,6 +40,7 @@ from pyswarm.manager.monitoring.status.unsent import unsent_path_reports
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.images.saving import SavingNeed
+from pyswarm.manager.tasks.orchestrator.canary_verdict import ComparisonOf
 from pyswarm.manager.tasks.rebalance.moves import would_help
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
@@ -97,11 +98,13 @@ class StatusCollector:
         stalled_leaders: Callable[[], int] = lambda: 0,
         refused_hosts: Callable[[], Mapping[str, Sequence[RefusedHost]]] = dict,
         recent_requests: RecentRequests = lambda _service_id: {},
+        comparison_of: ComparisonOf = lambda _service: None,
         progress_of: ProgressOf = lambda _operation_id: OperationProgress(),
         node_id: str = "",
         disk_trouble: Callable[[], str] = str,
     ) -> None:
         self.disk_trouble = disk_trouble
+        self.comparison_of = comparison_of
         self._node_id = node_id
         finder = FactFinder(store, queries, is_reachable, resolve, stored_images)
         self.losses = HostLosses(store, raft, clock, finder)
@@ -300,6 +303,7 @@ class StatusCollector:
             unsent_paths=self._unsent_paths,
             recorded_paths=self._recorded_paths,
             availability=self.domains.availability,
+            comparison_of=self.comparison_of,
             # The engine's error may name the volumes of any stack.
             keeper_faults=observer.keeper_faults if view is self._store.view else {},
             unsaved_images=self._unsaved_images() if no_leader is None else frozenset(),

@@ -1,14 +1,18 @@
 """Finds the domains that lack a certificate or whose requests fail, for the status. Pure."""
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 
-from pyswarm.common.command_lines import command_line, option
-from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
+from msgspec.structs import replace
+
+from pyswarm.common.command_lines import command_line, option, stack_or_compose
+from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL, STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Domain, Service
 from pyswarm.common.types.domain_status import DomainProblem, DomainState
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.types.usage import STEP_S
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, instruction, sentence
 from pyswarm.manager.resources.domains.availability import Availability, Fault, ObservedFault
@@ -17,6 +21,10 @@ from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.status import why_proxies
 from pyswarm.manager.resources.domains.tasks import is_stopped, routed_domains
 from pyswarm.manager.resources.domains.why import why_certificate, why_not_revoked
+from pyswarm.manager.tasks.deployments.history import history_of, is_of_project, rollback_target
+
+#: A spell of 5xx responses that begins within this time after a deployment is linked to it.
+_AFTER_DEPLOYMENT = timedelta(minutes=10)
 
 
 def request_problems(view: View, availability: Mapping[str, Availability]) -> Iterator[Problem]:
@@ -64,7 +72,31 @@ def _service_request_problem(view: View, service: Service, availability: Availab
         return None
     worst = min(findings.values(), key=lambda finding: finding.problem.state is not DomainState.UNAVAILABLE)
     alike = [domain for domain, finding in findings.items() if finding.problem.state is worst.problem.state]
-    return _problem(service, alike, worst.problem, worst.since, *_remedy(service, worst))
+    problem = _problem(service, alike, worst.problem, worst.since, *_remedy(service, worst))
+    if worst.fault is Fault.SERVER_ERRORS:
+        return _with_deployment(view, service, replace(problem, failed_until=worst.seen_at), worst.since)
+    return problem
+
+
+def _with_deployment(view: View, service: Service, problem: Problem, began_at: datetime) -> Problem:
+    """Returns the warning about a spell of 5xx responses with the deployment that has just preceded the spell, if
+    there is one. It suggests a rollback as long as that would undo this deployment.
+    """
+    stack = service.spec.labels.get(STACK_LABEL, "")
+    history = history_of(view, stack) if stack else []
+    # The first error has come at some time in the spell's first step.
+    earliest, latest = began_at - _AFTER_DEPLOYMENT, began_at + timedelta(seconds=STEP_S)
+    suspect = next((found for found in reversed(history) if earliest <= found.created_at <= latest), None)
+    if suspect is None:
+        return problem
+    minutes = max(math.ceil((began_at - suspect.created_at).total_seconds() / 60), 1)
+    within = "a minute" if minutes == 1 else f"{minutes} minutes"
+    cause = f"{problem.cause} That began within {within} of deployment {suspect.number} of {stack}."
+    if suspect is not history[-1] or suspect.note.rollback_to or rollback_target(history) is None:
+        return replace(problem, cause=cause)
+    back = stack_or_compose(stack, "rollback", is_stack=not is_of_project(history))
+    remedy = f"{problem.remedy} If the deployment is to blame, roll it back."
+    return replace(problem, cause=cause, remedy=remedy, commands=(*problem.commands, back))
 
 
 def _remedy(service: Service, finding: ObservedFault) -> tuple[str, tuple[str, ...]]:
@@ -91,9 +123,9 @@ def _problem(
     is_error = why.state is DomainState.UNAVAILABLE
     names = abridged([str(domain) for domain in domains], MAX_NAMED)
     if len(domains) == 1:
-        title = f"Domain {names} {'is unavailable' if is_error else 'answers most requests with an error'}"
+        title = f"Domain {names} {'is unavailable' if is_error else 'answers many requests with an error'}"
     else:
-        title = f"Domains {names} {'are unavailable' if is_error else 'answer most requests with an error'}"
+        title = f"Domains {names} {'are unavailable' if is_error else 'answer many requests with an error'}"
     return Problem(
         # Warning and error share the id, so that one outage is announced as one problem.
         severity=Severity.ERROR if is_error else Severity.WARNING,

@@ -101,6 +101,7 @@ from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
 from pyswarm.manager.tasks.images.saving import SavingNeed
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
+from pyswarm.manager.tasks.orchestrator.canary_verdict import ComparisonOf
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary
@@ -165,6 +166,7 @@ class StatusFacts:
     recorded_paths: PathReports = field(default_factory=dict)
     #: Whether each service's domains are available to visitors, by the service's ID.
     availability: Mapping[str, Availability] = field(default_factory=dict)
+    comparison_of: ComparisonOf = field(default=lambda _service: None)
     #: Why the keeper of each node's volumes cannot start, by node ID.
     keeper_faults: Mapping[str, str] = field(default_factory=dict)
     #: The needed images that are not saved, once for each node that would have to save them.
@@ -329,7 +331,7 @@ def _hints(view: View, facts: StatusFacts, problem_ids: Set[str], checks: Checks
         hints.newer_images = image_notices(view)
         hints.failing_checks = failing_checks(view)
     with checks.running(Check.CANARIES):
-        hints.canaries = canary_notices(view)
+        hints.canaries = canary_notices(view, facts.comparison_of)
     return hints
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
+from pyswarm.common.services.canaries import promote_command
 from pyswarm.common.services.replicas import ended_at, has_given_up
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.update_messages import split_at_quotes
@@ -503,7 +504,13 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
         or_undo = ", or undo it"
     tasks = view.tasks.by_service(service.id)
     failed = _last_failed(task for task in tasks if _has_present_version(service, task))
-    if failed is None:
+    if service.has_worse_canaries:
+        choices = (undo_command(view, service), promote_command(name, force=True))
+        failed, explanation = (
+            None,
+            _explain_update(what, update, "Undo the update, or promote it anyway.", choices),
+        )
+    elif failed is None:
         explanation = _explain_update(what, update, f"Start the update again{or_undo}.", tuple(commands))
     else:
         explanation = _explain_task_failure(view, service, failed, is_repeated=False)

@@ -43,7 +43,7 @@ _UPDATE_FAILURES = {
     rollback.ROLLBACK_STARTED: "Update rolled back",
     rollback.ROLLBACK_PAUSED: "Rollback paused",
 }
-_UPDATE_CAUSES = {
+_UPDATE_CAUSES: dict[UpdateCause | None, str] = {
     UpdateCause.TASK_FAILED: "a task failed",
     UpdateCause.NO_PROGRESS: "no progress within the deadline",
     UpdateCause.DEPENDENCY_WENT_BACK: "a dependency was rolled back",
@@ -93,13 +93,15 @@ def _failed_update(tx: Transaction, old: Service, new: Service) -> Iterator[Time
     before, after = old.update_status, new.update_status
     if after is None or (before is not None and before.state == after.state):
         return
-    if after.state in _UPDATE_FAILURES and after.facts.cause in _UPDATE_CAUSES:
+    facts = after.facts
+    cause = facts.reason if facts.cause is UpdateCause.WORSE_CANARIES else _UPDATE_CAUSES.get(facts.cause)
+    if after.state in _UPDATE_FAILURES and cause:
         yield TimelineEntry(
             id=f"{new.id}/{tx.view.index}/update",
             kind=TimelineKind.FAILED_UPDATE,
             type="service",
             name=new.spec.name,
-            text=f"{_UPDATE_FAILURES[after.state]}: {_UPDATE_CAUSES[after.facts.cause]}",
+            text=f"{_UPDATE_FAILURES[after.state]}: {cause}",
             at=tx.now,
             stacks=(new.spec.labels.get(STACK_LABEL, ""),),
         )

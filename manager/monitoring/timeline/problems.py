@@ -1,8 +1,8 @@
 """Decides when the timeline tells that a problem of the status has begun, and that it has ended. Pure.
 
 - The notifications' rules say which problems count, and when a problem may only be hidden (``notify/alerts.py``).
-- A problem gets an entry once it has lasted for a minute, unless the entry of a crash, a failed update or a lost
-  host tells it already. If a warning becomes an error, its entry ends and another begins.
+- A problem gets an entry once it has lasted for a minute, unless the entry of a crash, a failed update, a lost
+  host or a spell of failed requests tells it. If a warning becomes an error, its entry ends and another begins.
 - The entry ends once the problem has been gone for a minute. A new leader ends none in its first two minutes.
 - A problem that returns within an hour with the same title continues its entry, and has to be gone twice as long
   each time, up to an hour. That bounds the writes for a problem that comes and goes.
@@ -90,6 +90,8 @@ def _begun(key: str, problem: Problem, status: SwarmStatus, view: View, age_s: f
 def _is_told_otherwise(
     problem: Problem, begun: TimelineEntry, timeline: Timeline, status: SwarmStatus, view: View
 ) -> bool:
+    if problem.failed_until is not None:
+        return True
     if begun.key != ProblemKey(problem.kind, problem.subject_id).id:
         return False
     if problem.kind == "node" and (node := view.nodes.get(problem.subject_id)) is not None:

@@ -13,6 +13,7 @@ from pyswarm.manager.consensus.state.requester import REQUESTER
 from pyswarm.manager.monitoring.notify.alerts import Timers
 from pyswarm.manager.monitoring.timeline import problems
 from pyswarm.manager.monitoring.timeline.narrator import narrate
+from pyswarm.manager.monitoring.timeline.spells import spell_entries
 
 log = get_logger("timeline")
 
@@ -42,6 +43,7 @@ class TimelineRecorder:
             self._timers, self._term = Timers(now_s), self._raft.term
         self._timers = problems.observe(self._timers, store.timeline, status, store.view, now_s)
         due = list(problems.due_entries(self._timers, store.timeline, status, store.view, now_s))
+        due += spell_entries(store.timeline, status, store.view, now_s - self._timers.began_s)
         try:
             await store.update_each(due, _add, reason="timeline")
         except PyswarmError as exc:

@@ -19,7 +19,8 @@ from pyswarm.common.types.usage import (
     Used,
 )
 from pyswarm.manager.consensus.state.view import View
-from pyswarm.manager.resources.domains.availability import WINDOW_STEPS
+from pyswarm.manager.monitoring.usage.canaries import CanaryLedger
+from pyswarm.manager.resources.domains.spells import WINDOW_STEPS
 
 #: A node's latest sample counts as current for this many steps, so that one late response leaves no gap.
 _CURRENT_STEPS = 2
@@ -83,6 +84,7 @@ class Ledger:
         #: The latest step and sample of each node, by the node's ID.
         self._latest: dict[str, tuple[int, Sample]] = {}
         self.current = Usage(services={}, nodes={})
+        self.canaries = CanaryLedger()
 
     def last_step(self, node_id: str, now_step: int) -> int:
         """Returns the number of the sampling interval (step) after which a node's usage samples are still needed:
@@ -102,6 +104,7 @@ class Ledger:
             self._add(self._nodes, node_id, step, sample.host, sample.duration_s)
             for service_id, used in _by_service(view, sample):
                 self._add(self._services, service_id, step, used, sample.duration_s)
+            self.canaries.add(step, sample.versions)
             if step > now_step - WINDOW_STEPS:
                 self._add_requests(view, step, sample)
 
@@ -127,6 +130,7 @@ class Ledger:
         self._nodes = {key: series for key, series in self._nodes.items() if key in view.nodes}
         self._latest = {key: latest for key, latest in self._latest.items() if key in view.nodes}
         self._forget_old_requests(view, step)
+        self.canaries.complete(view.services.values())
         self.current = self._usage_without(view, ())
 
     def _usage_without(self, view: View, node_ids: Collection[str]) -> Usage:

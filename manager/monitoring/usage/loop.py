@@ -18,6 +18,7 @@ from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import FOLLOW_S
 from pyswarm.manager.tasks.orchestrator.actions import RESTART
+from pyswarm.manager.tasks.orchestrator.canary_verdict import Comparison, versions_of_tasks
 from pyswarm.proto.queries import READ_USAGE
 
 log = get_logger("usage")
@@ -53,6 +54,10 @@ class UsageLoop:
         """
         own_s = self._clock.now() - self._clock.monotonic()
         return {node_id: node_s - own_s for node_id, node_s in self._node_clocks_s.items()}
+
+    def comparison_of(self, service: Service) -> Comparison | None:
+        """Returns the requests of the versions of a service with canaries, or None while they are not known."""
+        return self.ledger.canaries.comparison_of(service)
 
     def now(self) -> datetime:
         """Returns the time on this manager's clock."""
@@ -101,26 +106,26 @@ class UsageLoop:
         step = int((self._clock.now() - SAMPLING_S / 2) // STEP_S)
         listening = dict.fromkeys(self._queries.listening())
         self._node_clocks_s = {key: known for key, known in self._node_clocks_s.items() if key in listening}
-        node_ids = iter(listening)
+        node_ids, versions = iter(listening), versions_of_tasks(self._store.view)
         async with asyncio.TaskGroup() as group:
             for _ in range(_PARALLEL_QUERIES):
-                group.create_task(self._fetch_each(node_ids), name="usage.fetch")
+                group.create_task(self._fetch_each(node_ids, versions), name="usage.fetch")
         self.ledger.complete(self._store.view, step)
 
-    async def _fetch_each(self, node_ids: Iterator[str]) -> None:
+    async def _fetch_each(self, node_ids: Iterator[str], versions: dict[str, str]) -> None:
         for node_id in node_ids:
             try:
-                await self._fetch(node_id)
+                await self._fetch(node_id, versions)
             except NotLeader:
                 return
             except PyswarmError as exc:
                 # The node sends what is missing the next time.
                 log.debug("a node has not sent its usage", node=node_id, reason=str(exc))
 
-    async def _fetch(self, node_id: str) -> None:
+    async def _fetch(self, node_id: str, versions: dict[str, str]) -> None:
         while True:
             after_step = self.ledger.last_step(node_id, self._step)
-            query = SampleQuery(now_s=self._clock.now(), after_step=after_step)
+            query = SampleQuery(now_s=self._clock.now(), after_step=after_step, versions=versions)
             asked_s = self._clock.monotonic()
             page = await self._queries.ask(node_id, READ_USAGE, query)
             if page.now_s is not None:

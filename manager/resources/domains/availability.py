@@ -6,8 +6,8 @@ an application. The rules:
 - A domain is unavailable if, for a minute, none of the tasks that get requests listens on its port.
 - All domains of a service are unavailable if, for a minute, every attempt of the proxies to connect to a task has
   failed. Without visitors there are no attempts, and so no such outage begins.
-- The domains of a service have a warning if most of at least 20 requests in five minutes have ended with a 5xx
-  status, unless a label says that this is intended.
+- The domains of a service have a warning during a spell of 5xx responses (``spells.py``), unless a label says
+  that these are intended.
 - These three rules do not concern a domain that only redirects, nor a service that was stopped on purpose.
 - A task that has not opened any port yet, and counts as running only because its node has given up waiting for the
   port, has five minutes to start.
@@ -29,6 +29,7 @@ from pyswarm.common.types import EPOCH, Domain, Service, Task, timestamp
 from pyswarm.common.types.domain_status import DomainProblem, DomainState, ListeningPort
 from pyswarm.common.types.usage import STEP_S, RequestCounts
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.domains.spells import Spell, present_spell
 from pyswarm.manager.resources.domains.tasks import (
     is_stopped,
     reachable_ports,
@@ -39,9 +40,6 @@ from pyswarm.manager.resources.domains.tasks import (
 
 #: For how long visitors must fail before a domain is unavailable.
 OUTAGE_AFTER = timedelta(minutes=1)
-#: The warning about 5xx responses considers the requests of so many steps of usage, if there are enough requests.
-WINDOW_STEPS = 5 * 60 // STEP_S
-MIN_REQUESTS = 20
 _FORGET_FAILURES_AFTER = timedelta(hours=1)
 _STEP = timedelta(seconds=STEP_S)
 
@@ -103,6 +101,8 @@ class Availability:
     of_requests: ObservedFault | None = None
     #: When the service was last known to take no connections. That explains the failures until then.
     last_down_at: datetime = EPOCH
+    #: The spell of 5xx responses that is not over, also if it is too short to be reported.
+    spell: Spell | None = None
 
     def finding_for(self, domain: Domain) -> ObservedFault | None:
         """Returns the fault to report for one of the service's domains, or None. That is the fault that no task
@@ -148,9 +148,12 @@ def judge(
     of_requests = _no_connection(
         service, requests, up_since, earlier.of_requests if was_unreachable else None, now
     )
-    if of_requests is None and not ignores_errors(service.spec):
-        of_requests = _server_errors(service, requests, up_since)
-    return Availability(closed_ports, of_requests, last_down_at)
+    spell = None
+    if not ignores_errors(service.spec):
+        spell = present_spell(earlier.spell, _without_outages(requests, up_since), int(now.timestamp() // STEP_S))
+    if of_requests is None and spell is not None and spell.is_confirmed:
+        of_requests = _server_errors(service, spell)
+    return Availability(closed_ports, of_requests, last_down_at, spell)
 
 
 def still_valid(availability: Availability, newest_task: Task) -> Availability:
@@ -253,30 +256,23 @@ def _no_connection(
     return ObservedFault(Fault.NO_CONNECTION, problem, min(failed_at), max(failed_at))
 
 
-def _server_errors(
-    service: Service, requests: Mapping[int, RequestCounts], up_since: datetime
-) -> ObservedFault | None:
-    """Returns a warning if most of at least ``MIN_REQUESTS`` requests have ended with a 5xx status, and otherwise
-    None. The failed connections of an outage or a start do not count.
-    """
-    connected_at = _last_connected_at(requests)
-    total, errors, error_times = 0, 0, []
+def _without_outages(requests: Mapping[int, RequestCounts], up_since: datetime) -> dict[int, RequestCounts]:
+    """Returns the requests and errors of each step without the failed connections of an outage or a start."""
+    connected_at, remaining = _last_connected_at(requests), {}
     for step, counts in requests.items():
-        end = _end_of(step)
-        is_in_outage = end - _STEP < up_since or end > connected_at
+        is_in_outage = _end_of(step - 1) < up_since or _end_of(step) > connected_at
         explained = counts.unconnected if is_in_outage else 0
-        total += counts.total - explained
-        errors += counts.errors - explained
-        if counts.errors > explained:
-            error_times.append(end)
-    if total < MIN_REQUESTS or 2 * errors <= total:
-        return None
+        remaining[step] = RequestCounts(counts.total - explained, counts.errors - explained)
+    return remaining
+
+
+def _server_errors(service: Service, spell: Spell) -> ObservedFault:
     problem = DomainProblem(
         DomainState.WARNING,
-        f"{errors} of {total} requests in five minutes have ended with a 5xx status",
+        f"{spell.counts.errors} of {spell.counts.total} requests have ended with a 5xx status",
         hint=f"{quoted_command('pyswarm service logs', service.spec.name)} may say why",
     )
-    return ObservedFault(Fault.SERVER_ERRORS, problem, min(error_times), max(error_times))
+    return ObservedFault(Fault.SERVER_ERRORS, problem, _end_of(spell.first_step - 1), _end_of(spell.last_step))
 
 
 def _last_connected_at(requests: Mapping[int, RequestCounts]) -> datetime:

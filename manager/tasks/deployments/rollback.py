@@ -27,7 +27,7 @@ from pyswarm.common.docker.secrets_configs import FileKind, file_uses
 from pyswarm.common.domains.labels import PROXY_PORTS, read_spec
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.services.domain_bypass import image_ports_of, without_new_bypass
-from pyswarm.common.services.service_versions import with_canary_count
+from pyswarm.common.services.service_versions import with_canary_settings
 from pyswarm.common.types import Service, ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, FileStep, RollbackPlan, ServiceStep
 from pyswarm.manager.access.users.visibility import stack_of
@@ -283,7 +283,7 @@ def _wanted_spec(
     if present is None:
         return spec
     spec = kept.with_data(kept.with_protection(spec, present), present, goes_back=with_data)
-    spec = with_canary_count(kept.with_port_host(spec, present), present)
+    spec = with_canary_settings(kept.with_port_host(spec, present), present)
     return spec if with_data else kept.with_credentials(spec, present)
 
 

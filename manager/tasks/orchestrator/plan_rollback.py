@@ -141,9 +141,12 @@ def completed(service: Service, at: datetime, failing: int = 0, unplaced: int = 
     return _status(ROLLBACK_COMPLETED, facts, started_at(service), at)
 
 
-def awaiting_promotion(service: Service, failing: int) -> UpdateStatus:
-    """Returns the status of an update whose canaries have started. ``failing`` is as for ``completed``."""
-    return _status(UPDATING, UpdateFacts(UpdateCause.AWAITS_PROMOTION, failing=failing), started_at(service))
+def awaiting_promotion(service: Service, failing: int, verdict: str = "") -> UpdateStatus:
+    """Returns the status of an update whose canaries have started. ``failing`` is as for ``completed``, and
+    ``verdict`` has the figures of canaries that are clearly worse.
+    """
+    facts = UpdateFacts(UpdateCause.AWAITS_PROMOTION, verdict, failing=failing)
+    return _status(UPDATING, facts, started_at(service))
 
 
 def cannot_roll_back(service: Service, why: str) -> UpdateStatus:

@@ -17,7 +17,7 @@ from pyswarm.common.services.published_ports import (
     ports_of,
     with_present_addresses,
 )
-from pyswarm.common.services.service_versions import with_canary_count
+from pyswarm.common.services.service_versions import with_canary_settings
 from pyswarm.common.services.update_messages import reason_of
 from pyswarm.common.types import PortConfig, Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
@@ -59,7 +59,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     spec = service.previous_spec
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
-    previous = with_canary_count(_before_rotation(service, spec), service.spec)
+    previous = with_canary_settings(_before_rotation(service, spec), service.spec)
     spec = with_present_addresses(previous, service.spec, _unusable_ports(tx.view, service, action.facts))
     keeps_addresses = spec != previous
     spec = without_further_writer(spec, service)

@@ -24,12 +24,10 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.compatibility.previous_release import NEW_FORMAT
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import DOMAIN_LABEL, DOMAIN_REDIRECT_LABEL
 from pyswarm.common.domains.labels import format_domain, labels_of, parse_domains
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.published_ports import ports_of
 from pyswarm.common.services.service_versions import versions_of
@@ -67,13 +65,14 @@ def after_change(
     ``stable_versions`` are new versions of the secrets and configs that only the stable version follows.
     """
     present, previous = service.spec, service.previous_spec
-    changed = _with_spec(service, spec)
+    changed, kind = _with_spec(service, spec), classify_change(present, spec)
+    if kind.is_new_version and tx.can_store(NEW_FORMAT):
+        changed = replace(changed, release_index=service.version.index)
     if trigger is Trigger.AUTOMATIC_ROLLBACK:
         changed = replace(changed, pull_auth=service.previous_pull_auth)
         return replace(changed, previous_spec=None, previous_pull_auth=GivenAuth(), previous_dependencies_met=None)
     if trigger is Trigger.ROLLBACK:
         return changed if service.canaries is None else _with_previous(changed, service, spec)
-    kind = classify_change(present, spec)
     if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service):
         changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
     if service.canaries is not None and previous is not None:
@@ -105,18 +104,8 @@ def after_change(
     return changed
 
 
-def promoted(service: Service, at: datetime, undo_command: str) -> Service:
-    """Returns the service with its update going on to all replicas. Raises FailedPrecondition if the service has
-    no canaries, or if they have failed, and then suggests ``undo_command``. The caller allocates the endpoint.
-    """
-    name = service.spec.name
-    if service.canaries is None:
-        raise FailedPrecondition(f"service {name} has no canaries to promote")
-    if is_halted(service):
-        raise FailedPrecondition(
-            f"the update of {name} has failed, so it cannot be promoted: update the service again, or run "
-            f"{in_quotes(undo_command)}"
-        )
+def promoted(service: Service, at: datetime) -> Service:
+    """Returns the service with its update going on to all replicas. The caller allocates the endpoint."""
     return replace(service, canaries=None, update_status=service.update_status and started(at))
 
 

@@ -12,6 +12,7 @@ from support.raft_cluster import eventually
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.usage import ServedRequests
 from pyswarm.overlay.proxy.access_log import AccessLog
 from pyswarm.overlay.proxy.metrics import RequestMetrics
 from pyswarm.overlay.proxy.request_log import RequestLog
@@ -71,6 +72,17 @@ async def test_only_a_client_that_left_before_the_response_counts_as_499(reader:
     await reader.send(b"shop 503 6 CC\nshop 400 6 CH\nshop -1 6 CR\nshop 400 6 --\nshop 503 6 SC\nshop 200 6 CD\n")
     for code, count in {"499": 3, "400": 1, "503": 1, "200": 1}.items():
         assert reader.value("pyswarm_service_http_requests_total", service="shop", code=code) == count
+
+
+async def test_requests_are_counted_by_task_but_not_in_the_metrics(reader: Reader) -> None:
+    await reader.send(
+        b"shop 200 1234 --- a1\nshop 200 1249 --- a1\nshop 502 7 --SH a1\nshop 101 90000 --- b2\n"
+        b"shop 503 1 --SC <NOSRV>\nshop 308 0 LR- -\nshop 200 1 ---\n"
+    )
+    assert reader.metrics.take_by_task() == {"a1": ServedRequests(3, 1, {1200: 2, 7: 1}), "b2": ServedRequests(1)}
+    assert reader.metrics.totals()["shop"].total == 7
+    labels = {label for family in reader.metrics.collect() for sample in family.samples for label in sample.labels}
+    assert labels == {"service", "code", "le"}
 
 
 async def test_the_number_of_series_is_bounded(reader: Reader) -> None:

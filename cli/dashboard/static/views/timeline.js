@@ -12,7 +12,7 @@ import { html, useStylesheet } from "../lib/ui.js";
 /** How often the timeline is polled, as no event announces a new line. */
 const INTERVAL_MS = 5000;
 const PERIODS = { "1h": "Last hour", "24h": "Last day", "7d": "Last week", "30d": "Last 30 days" };
-const TONES = { crash: "error", "failed-update": "error", "host-loss": "error", "failed-backup": "error", interruption: "warning", "left-data": "warning", "memory-kill": "warning", problem: "warning" };
+const TONES = { crash: "error", "failed-update": "error", "host-loss": "error", "failed-backup": "error", interruption: "warning", "left-data": "warning", "failed-requests": "warning", "memory-kill": "warning", problem: "warning" };
 
 const Time = ({ time }) => html`<time class="muted" datetime=${time}>${moment(time)}</time>`;
 

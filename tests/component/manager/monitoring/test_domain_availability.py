@@ -1,29 +1,34 @@
 """What the status, ``domain ls`` and the metrics say about the requests of visitors, in virtual time."""
 
+from datetime import datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from support.causes import stopped_for
 from support.status_world import NOW, checked_status, node, running, service, starting, view_of
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
+from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL, STACK_LABEL
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.types import Domain, DomainTarget, Endpoint, Task, TaskState, timestamp
+from pyswarm.common.types import EPOCH, Domain, DomainTarget, Endpoint, Task, TaskState, timestamp
+from pyswarm.common.types.deployment import Deployment, DeploymentSpec, DeploymentState
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.service import ReplicatedMode, RestartPolicy, ServiceMode
-from pyswarm.common.types.status import Problem
+from pyswarm.common.types.status import Problem, SwarmStatus
 from pyswarm.common.types.task import ContainerStatus
 from pyswarm.common.types.usage import STEP_S, RequestCounts, Sample, Used
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.timeline import Timeline
 from pyswarm.manager.monitoring.status import domain_observer
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
 from pyswarm.manager.monitoring.status.report import StatusFacts
 from pyswarm.manager.monitoring.status.services import examine
+from pyswarm.manager.monitoring.timeline.spells import spell_entries
 from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.resources.domains.availability import still_valid
 from pyswarm.manager.resources.domains.metrics import domain_metrics
@@ -39,7 +44,7 @@ ANSWERED = RequestCounts(total=30, connected=30)
 REFUSED = RequestCounts(total=30, errors=30, unconnected=30)
 FAILING = RequestCounts(total=30, errors=30, connected=30)
 UNAVAILABLE = "Domain shop.test is unavailable"
-ERRORS = "Domain shop.test answers most requests with an error"
+ERRORS = "Domain shop.test answers many requests with an error"
 
 
 class Site:
@@ -53,6 +58,8 @@ class Site:
         #: By the id of the container. None stands for a node that does not answer.
         self.listeners: dict[str, list[ListeningPort] | None] = {}
         self.asked: list[str] = []
+        self.timeline, self.timeline_writes = Timeline(), 0
+        self._deployments: list[Deployment] = []
         self._ledger = Ledger(self._step)
         self._store = SimpleNamespace(view=None)
         parts: Any = (self._store, self, self.clock, self._ledger.recent_requests)
@@ -88,6 +95,8 @@ class Site:
         view = view_of(self.service, *self.nodes, *self.tasks)
         for domain in self.service.endpoint.domains:
             view.domain_certificates.put(DomainCertificate(id=domain.name, name=domain.name, issued=issued))
+        for deployment in self._deployments:
+            view.deployments.put(deployment)
         return view
 
     async def during(self, seconds: int, requests: RequestCounts = NO_VISITORS) -> list[str]:
@@ -102,13 +111,25 @@ class Site:
                 self._ledger.complete(view, self._step)
             if self.clock.now() % 10 == 0:
                 await self.observer.observe()
-                titles += [problem.title for problem in self.problems()]
+                status = self._status()
+                titles += [problem.title for problem in status.problems]
+                due = list(spell_entries(self.timeline, status, view, led_s=3600))
+                self.timeline.extend(map(msgspec.msgpack.encode, due))
+                self.timeline_writes += len(due)
         return list(dict.fromkeys(titles))
 
+    def deploy(self, at: datetime) -> None:
+        number, spec = len(self._deployments) + 1, DeploymentSpec(name="shop")
+        made = Deployment(id=f"d{number}", number=number, spec=spec, created_at=at, state=DeploymentState.HEALTHY)
+        self._deployments.append(made)
+
     def problems(self) -> tuple[Problem, ...]:
+        return self._status().problems
+
+    def _status(self) -> SwarmStatus:
         view, now = self.view(), timestamp(self.clock.now())
         facts = StatusFacts(now, [examine(view, self.service, now)], availability=self.observer.availability)
-        return checked_status(view, facts).problems
+        return checked_status(view, facts)
 
     def listed_states(self) -> list[str]:
         statuses = DomainStatuses(self.view(), timestamp(self.clock.now()), self.observer.availability)
@@ -285,19 +306,68 @@ async def test_service_why_does_not_blame_a_new_task_for_the_failures_before_it(
 
 async def test_a_few_failed_connections_are_no_problem(site: Site) -> None:
     assert await site.during(45, REFUSED) + await site.during(600) == []
-    assert await site.during(600, RequestCounts(30, 10, connected=20, unconnected=10)) == []
+    assert await site.during(600, RequestCounts(30, 6, connected=24, unconnected=6)) == []
 
 
 async def test_connections_that_mostly_fail_are_a_warning(site: Site) -> None:
     assert await site.during(120, RequestCounts(30, 20, connected=10, unconnected=20)) == [ERRORS]
 
 
-@pytest.mark.parametrize(("total", "errors", "titles"), [(19, 19, []), (20, 10, []), (20, 11, [ERRORS])])
-async def test_most_of_twenty_requests_must_fail(site: Site, total: int, errors: int, titles: list[str]) -> None:
-    await site.during(15, RequestCounts(total, errors, connected=total))
+@pytest.mark.parametrize(
+    ("seconds", "total", "errors", "titles"),
+    [(60, 5, 2, [ERRORS]), (60, 4, 4, []), (75, 4, 4, [ERRORS]), (600, 50, 10, []), (45, 500, 500, [])],
+)
+async def test_over_a_fifth_of_twenty_requests_must_fail_for_a_minute(
+    site: Site, seconds: int, total: int, errors: int, titles: list[str]
+) -> None:
+    await site.during(seconds, RequestCounts(total, errors, connected=total))
     assert await site.during(270) == titles
     await site.during(40)
     assert site.problems() == ()
+
+
+async def test_a_quiet_site_whose_requests_all_fail_gets_the_warning(site: Site) -> None:
+    for _ in range(20):
+        assert site.problems() == ()
+        await site.during(15, RequestCounts(1, 1, connected=1))
+        await site.during(105)
+    assert site.problems()[0].cause == "20 of 20 requests have ended with a 5xx status."
+
+
+async def test_each_spell_is_one_line_of_the_timeline_with_its_counts(site: Site) -> None:
+    await site.during(180, ANSWERED)
+    began_at = timestamp(site.clock.now())
+    for requests in (FAILING, ANSWERED, FAILING):
+        await site.during(45, requests)
+    await site.during(3465, RequestCounts(30, 9, connected=30))
+    assert [entry.is_open for entry in site.timeline.entries()] == [True]
+    await site.during(90, ANSWERED)
+    assert site.problems() == ()
+    await site.during(60, FAILING)
+    await site.during(90, ANSWERED)
+    assert [(entry.text, entry.last_at - entry.at, entry.is_open) for entry in site.timeline.entries()] == [
+        ("2259 of 7200 requests have ended with a 5xx status", timedelta(hours=1), False),
+        ("120 of 120 requests have ended with a 5xx status", timedelta(minutes=1), False),
+    ]
+    assert next(site.timeline.entries()).at == began_at
+    assert site.timeline_writes < 40
+
+
+@pytest.mark.parametrize(("after_s", "is_linked"), [(0, True), (585, True), (630, False)])
+async def test_a_spell_soon_after_a_deployment_names_it_and_the_rollback(
+    site: Site, after_s: int, is_linked: bool
+) -> None:
+    site.service = replace(site.service, spec=replace(site.service.spec, labels={STACK_LABEL: "shop"}))
+    site.deploy(EPOCH)
+    site.deploy(timestamp(site.clock.now()))
+    await site.during(after_s, ANSWERED)
+    await site.during(90, FAILING)
+    (problem,), (entry,) = site.problems(), site.timeline.entries()
+    assert ["of deployment 2 of shop" in text for text in (problem.cause, entry.text)] == [is_linked] * 2
+    assert ("pyswarm stack rollback shop" in problem.commands) == is_linked
+
+    site.deploy(timestamp(site.clock.now()))
+    assert "pyswarm stack rollback shop" not in site.problems()[0].commands
 
 
 async def test_server_errors_are_a_warning_through_a_deployment_unless_a_label_allows_them(site: Site) -> None:

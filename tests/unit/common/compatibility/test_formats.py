@@ -225,6 +225,13 @@ def test_the_encoding_of_the_faults_of_a_running_task_has_not_changed() -> None:
     assert entry.decode_object("task", msgspec.Raw(bytes.fromhex(golden))) == stored
 
 
+def test_the_encoding_of_a_services_release_has_not_changed() -> None:
+    stored = Service(id="s", release_index=7)
+    golden = (GOLDEN / "service_release_v11.hex").read_text().strip()
+    assert is_encoded_as(entry.encode_object(stored), golden)
+    assert entry.decode_object("service", msgspec.Raw(bytes.fromhex(golden))) == stored
+
+
 def test_the_encoding_of_the_digest_of_a_deployed_file_has_not_changed() -> None:
     secret = Secret(id="s.2", spec=SecretSpec(name="tok@2", data=b"x"), number=2, deployed_digest=b"\x01\x02")
     golden = (GOLDEN / "secret_digest_v3.hex").read_text().strip()
