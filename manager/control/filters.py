@@ -18,7 +18,7 @@ from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.resources.fileversions.present import listed
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.volume_data.backups import records
-from pyswarm.manager.volume_data.backups.foreign import foreign_backups
+from pyswarm.manager.volume_data.backups.restoring.foreign import foreign_backups
 
 T = TypeVar("T", Network, Node, Secret | Config, Service, Task, Volume)
 Filters = Mapping[str, Sequence[str]]

@@ -56,10 +56,10 @@ from pyswarm.manager.resources.volume_records.removed import removed_with
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
-from pyswarm.manager.volume_data.backups.foreign import foreign_backups, with_own_service
 from pyswarm.manager.volume_data.backups.keeping.last_copy import last_copy_warning
 from pyswarm.manager.volume_data.backups.making import create
 from pyswarm.manager.volume_data.backups.restoring import read, replacement, restore
+from pyswarm.manager.volume_data.backups.restoring.foreign import foreign_backups, with_own_service
 from pyswarm.manager.volume_data.backups.restoring.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.backups.verifying import verify
 from pyswarm.manager.volume_data.backupstores import require_store

@@ -24,9 +24,9 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.unread_stores import unread_for_caller
 from pyswarm.manager.control.volumes.foreign_users import require_no_foreign_user
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore
-from pyswarm.manager.volume_data.backups.foreign import foreign_backups
 from pyswarm.manager.volume_data.backups.keeping.catalog import StoresRead
 from pyswarm.manager.volume_data.backups.keeping.read_only import ReadOnlyCatalog
+from pyswarm.manager.volume_data.backups.restoring.foreign import foreign_backups
 from pyswarm.manager.volume_data.backups.scheduling.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import require_store
 from pyswarm.manager.volume_data.changed_secrets import secret_warnings, time_of_data

@@ -15,7 +15,7 @@ from pyswarm.common.types.backup_store import BackupStore, BackupStores, Reposit
 from pyswarm.common.types.project_data import ProjectData, ProjectRestoreRequest
 from pyswarm.common.types.volume import ImageMount, Replacement
 from pyswarm.manager.consensus.state import Stored
-from pyswarm.manager.volume_data.backups.foreign import with_own_service
+from pyswarm.manager.volume_data.backups.restoring.foreign import with_own_service
 from pyswarm.manager.volume_data.projects import choice
 from pyswarm.manager.volume_data.projects.foreign_backups import ForeignBackups
 
