@@ -183,7 +183,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "unnamed-data-without-room",
         "a task waits for the room of its former task",
-        "fits_after_stops",
+        "_fits_after_stops",
         "if is_of_slot and",
         "if False and",
         _RETURNED,
@@ -192,7 +192,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "unnamed-data-pushed-out",
         "a replica that has to leave its host takes no room from a replica that can stay",
         "_add_to_batch",
-        " and fits_after_stops(task, home, snapshot)",
+        " and _fits_after_stops(task, home, snapshot)",
         "",
         f"{_UNNAMED}::test_a_replica_whose_host_is_lost_does_not_take_the_room_of_another",
     ),

@@ -30,7 +30,7 @@
 
 import itertools
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 
 import msgspec
 
@@ -51,7 +51,6 @@ from pyswarm.manager.tasks.scheduler.filters import (
     no_suitable_node,
 )
 from pyswarm.manager.tasks.scheduler.group_filters import ignores_memory_limits
-from pyswarm.manager.tasks.scheduler.homes import fits_after_stops
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 from pyswarm.manager.tasks.scheduler.routes import may_still_have_networks
@@ -148,7 +147,7 @@ def _add_to_batch(task: Task, home: NodeLoad | None, kinds: _Kinds, snapshot: Sc
     volumes = snapshot.volumes.to_create(task)
     kind = (owner, task.spec_version, task.ports, task.mesh_network_id, logs, volumes, has_precedence(task))
     # A replica that has to leave its home counts as free, so that it takes no room from a replica that can stay.
-    can_stay = home is not None and fits_after_stops(task, home, snapshot)
+    can_stay = home is not None and _fits_after_stops(task, home, snapshot)
     is_free = snapshot.volumes.nodes_for(task) is None and not can_stay
     lists = kinds.setdefault((is_free, kind), [])
     alike = next((tasks for tasks in lists if _is_alike(tasks[0].spec, task.spec)), None)
@@ -243,7 +242,7 @@ def _place_alike(
                 yield placement
                 continue
             # Other tasks may have taken the room since the batches were formed.
-            if fits_after_stops(task, home, snapshot):
+            if _fits_after_stops(task, home, snapshot):
                 yield with_error(task, "its former task has yet to stop on the node that has its data")
                 continue
         if requirements.engine.uses_memory_cgroup and (
@@ -269,6 +268,18 @@ def _place_at_home(
         return _assign(task, home, snapshot, requirements, "its replica has left data on this node")
     predecessor = snapshot.cluster.predecessor_of(task)
     return _place_on_predecessor(task, snapshot) if predecessor and predecessor.node_id == home.id else None
+
+
+def _fits_after_stops(task: Task, home: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
+    """Returns whether a task fits on the node ``home`` once the tasks of its slot that are stopping there have
+    ended. A task that hangs does not count.
+    """
+    with ExitStack() as stack:
+        for other in home.placed.values():
+            is_of_slot = (other.service_id, other.slot) == (task.service_id, task.slot)
+            if is_of_slot and not other.is_wanted and not other.status.is_stuck:
+                stack.enter_context(snapshot.cluster.without(other))
+        return NodeFilters(snapshot.requirements_of(task), snapshot.policy).failed(home) is None
 
 
 def _place_first_of_group(
