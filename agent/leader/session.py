@@ -305,6 +305,9 @@ class LeaderSession:
             # After a change of address, the list from the leader may still have this host's manager under the old
             # address.
             known = (*known, self._own_manager)
+        if self._leader and self._leader not in known:
+            # Until ``swarm advertise`` is run, a leader whose address has changed lists itself under the old one.
+            known = (*known, self._leader)
         if not known:
             return ""
         self._turn += 1

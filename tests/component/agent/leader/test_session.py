@@ -100,6 +100,20 @@ async def test_a_node_finds_its_known_managers_even_if_the_user_gives_a_wrong_ad
         await until(lambda: agent.connected, "a session")
 
 
+async def test_a_node_returns_to_a_leader_that_lists_itself_under_a_lost_address(
+    node: Node, leader: FakeDispatcher
+) -> None:
+    async with FakeDispatcher(node.pki) as former:
+        pass
+    async with node.running(leader) as agent:
+        leader.managers = [former.addr]
+        await until(lambda: agent.managers == (former.addr,), "the leader's list")
+        await leader.kill()
+        await until(lambda: not agent.connected, "the end of the session")
+        await leader.start()
+        await until(lambda: agent.connected, "a new session")
+
+
 async def test_a_busy_engine_does_not_keep_a_restarted_agent_from_its_leader(
     node: Node, leader: FakeDispatcher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
