@@ -15,7 +15,7 @@ from aiohttp.http_exceptions import LineTooLong
 
 from pyswarm.agent.engine.errors import EngineError, EngineUnavailable
 from pyswarm.agent.engine.versions import API, choose_api
-from pyswarm.common.docker.registry_refusals import is_registry_outage
+from pyswarm.common.docker.registry_refusals import is_from_registry
 from pyswarm.common.runtime.limited_client_response import LimitedClientResponse
 from pyswarm.common.text import one_line
 
@@ -169,7 +169,7 @@ def _engine_error(exc: DockerError, url: str) -> EngineError:
 
 def error_of_reply(status: int, text: str) -> EngineError:
     """Returns the error for the engine's reply with this HTTP status and error text."""
-    if (status == 503 and not is_registry_outage(text)) or "shutting down" in text.lower():
+    if (status == 503 or "shutting down" in text.lower()) and not is_from_registry(text):
         return EngineUnavailable(f"the engine cannot serve now: {text}")
     return EngineRefusal(text, status)
 

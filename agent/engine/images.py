@@ -125,7 +125,7 @@ class EngineImages:
             async with self._local.pulling(image):
                 await self._pull(image, auth)
         except NoSuchImage as exc:
-            self._limits.note(image, auth, exc.reason, loop.time())
+            self._limits.note(image, auth, exc.reason, loop.time(), exc.engine_status)
             raise
         self._limits.note(image, auth, "", loop.time())
 

@@ -37,12 +37,12 @@ class PullLimits:
         last = self._refusals.get((repository_of(image), auth))
         return last.reason if last is not None and now_s < last.at_s + last.wait_s else ""
 
-    def note(self, image: str, auth: RegistryAuth, reason: str, now_s: float) -> None:
+    def note(self, image: str, auth: RegistryAuth, reason: str, now_s: float, status: int = 0) -> None:
         """Records the result of a pull: a rate-limit error starts or doubles the backoff, and any other result
-        clears it. ``reason`` is the pull's error, or empty after a success.
+        clears it. ``reason`` is the pull's error, or empty after a success, and ``status`` is its HTTP status.
         """
         key = repository_of(image), auth
         last = self._refusals.pop(key, None)
-        if refusal_in(reason) is RegistryRefusal.RATE_LIMIT:
+        if refusal_in(reason, status) is RegistryRefusal.RATE_LIMIT:
             wait_s = FIRST_WAIT_S if last is None else min(2 * last.wait_s, MAX_WAIT_S)
             remember(self._refusals, key, _Refusal(reason, now_s, wait_s), _MAX_REMEMBERED)

@@ -50,8 +50,8 @@ def refusal_in(engine_error: str, status: int = 0) -> RegistryRefusal | None:
     return None
 
 
-def is_registry_outage(engine_error: str) -> bool:
-    """Returns whether an engine's error with status 503 only passes on that a registry is unavailable, as
-    containerd's image store does. The engine has the same status for an outage of its own.
+def is_from_registry(engine_error: str) -> bool:
+    """Returns whether an engine's error only passes on a registry's answer, as containerd's image store does. The
+    error then has the registry's status and words, which can be those of the engine's own outage.
     """
     return engine_error.startswith("error from registry: ")

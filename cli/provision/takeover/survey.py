@@ -206,7 +206,7 @@ def find_logins(docker: Engine, images: Iterable[str]) -> Logins:
             try:
                 docker.look_up(image, auth, _REGISTRY_TIMEOUT_S)
             except DaemonError as exc:
-                return refusal_in(str(exc)) or True
+                return refusal_in(str(exc), exc.status) or True
             return False
         silent.add(registry_of(image))
         return True

@@ -406,6 +406,21 @@ async def test_a_pull_while_containerd_is_down_is_no_verdict_on_the_image(
         await engine.pull_image("web:1", NO_AUTH)
 
 
+async def test_a_registry_that_shuts_down_is_no_outage_of_the_engine(
+    engine: DockerEngine, fake: FakeHttpEngine
+) -> None:
+    fake.handlers["images/create"] = refuses(503, "error from registry: shutting down for maintenance")
+    with pytest.raises(NoSuchImage):
+        await engine.pull_image("web:1", NO_AUTH)
+
+
+async def test_a_rate_limit_is_recognized_by_its_status(engine: DockerEngine, fake: FakeHttpEngine) -> None:
+    for status, message in ((429, "error from registry: slow down"), (500, "asked again")):
+        fake.handlers["images/create"] = refuses(status, message)
+        with pytest.raises(NoSuchImage, match="slow down"):
+            await engine.pull_image("web:1", NO_AUTH)
+
+
 async def test_an_error_of_the_engine_is_passed_on_in_one_line(engine: DockerEngine, fake: FakeHttpEngine) -> None:
     fake.handlers["containers/"] = refuses(500, "OCI runtime\n create failed: why")
     with pytest.raises(EngineError, match=r"^OCI runtime create failed: why$") as caught:
