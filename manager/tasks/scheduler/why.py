@@ -1,6 +1,6 @@
 """Explains why a task waits: which nodes were ruled out for what reason, and what would help. Pure."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -87,7 +87,7 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     found = _ruled_out(NodeFilters(requirements, snapshot.policy), loads)
     if found is None:
         return _diagnosis(task, _SOON)
-    text = _summary(found, causes_of_tied_task(task, requirements, snapshot))
+    text = _summary(found, causes_of_tied_task(task, requirements, snapshot), requirements.data_nodes or ())
     advice = snapshot.volumes.advice(task, snapshot.cluster.find)
     rejections = []
     for condition, rejected in found.items():
@@ -98,9 +98,12 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     return replace(_diagnosis(task, text), rejections=tuple(rejections))
 
 
-def _summary(found: Mapping[Filter, Sequence[NodeLoad]], of_tied_task: Sequence[str]) -> str:
+def _summary(
+    found: Mapping[Filter, Sequence[NodeLoad]], of_tied_task: Sequence[str], data_node_ids: Collection[str]
+) -> str:
     """Returns in one line why no node takes a task. ``found`` has the nodes that each filter rules out.
-    ``of_tied_task`` says what ties the task to a node and what rules that node out, if that is the cause.
+    ``of_tied_task`` says what ties the task to a node and what rules that node out, if that is the cause. Only
+    the platform of the nodes ``data_node_ids`` matters then.
     """
     if len(of_tied_task) == 1:
         return of_tied_task[0]
@@ -108,6 +111,8 @@ def _summary(found: Mapping[Filter, Sequence[NodeLoad]], of_tied_task: Sequence[
     lacking = [
         load for condition, loads in found.items() if isinstance(condition, PlatformFilter) for load in loads
     ]
+    if of_tied_task:
+        lacking = [load for load in lacking if load.node.id in data_node_ids]
     return f"{text}: the image lacks the platform {_platforms(lacking)}" if lacking else text
 
 

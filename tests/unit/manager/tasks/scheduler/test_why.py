@@ -216,6 +216,13 @@ def test_the_place_of_a_volume_does_not_hide_what_rules_its_node_out() -> None:
         why_task(too_large, snapshot).text
         == "no suitable node (its data is on h2; insufficient resources on 1 node)"
     )
+    large = replace(nodes[0].description, resources=Resources(nano_cpus=8_000_000_000))
+    arm = replace(nodes[0], description=replace(large, platform=Platform(os="linux", architecture="aarch64")))
+    for_amd = Placement(platforms=(Platform(os="linux", architecture="amd64"),))
+    too_large = task(resources=needing(nano_cpus=4_000_000_000), placement=for_amd)
+    why = why_task(too_large, SchedulerSnapshot(ClusterLoad([arm, nodes[1]]), volumes=Data()))
+    assert "platform" in {rejection.filter for rejection in why.rejections}
+    assert why.text == "no suitable node (its data is on h2; insufficient resources on 1 node)"
 
 
 def test_why_names_what_a_task_needs_before_it_can_be_placed() -> None:
