@@ -94,17 +94,22 @@ def _destinations(refs: Sequence[str], nodes: Sequence[Node]) -> list[str]:
     """Returns the SSH destinations for the command's arguments, without duplicates.
 
     A node's hostname or ID stands for the SSH destination in the node's label, if it has one. Any other argument
-    is passed to ssh as it is. Raises CliError for a hostname that several hosts have.
+    is passed to ssh as it is. Raises CliError for a hostname that several hosts have, and for the ID of a node
+    without that label.
     """
     destinations = []
     for ref in refs:
         named = [node for node in nodes if ref in (node["Description"]["Hostname"], node["ID"])]
-        # A host that has joined again leaves a node that is down.
-        named = [node for node in named if node["Status"]["State"] != "down"] or named
+        # A host that has joined again leaves a node that is down. At another address, that node may be a clone.
+        if len({node["Status"]["Addr"] for node in named}) == 1:
+            named = [node for node in named if node["Status"]["State"] != "down"] or named
         if len(named) > 1:
             ids = abridged([node["ID"] for node in named])
-            raise CliError(f"several nodes are called {ref}: name one by its ID ({ids})")
-        destinations.append((ssh_destination(named[0]) if named else "") or ref)
+            raise CliError(f"several nodes are called {ref}: name one by its ID ({ids}) or its SSH address")
+        if named and ref == named[0]["ID"]:
+            destinations += known_destinations(named, "pyswarm node reboot")
+        else:
+            destinations.append((ssh_destination(named[0]) if named else "") or ref)
     return list(dict.fromkeys(destinations))
 
 

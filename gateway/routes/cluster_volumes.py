@@ -149,7 +149,7 @@ async def cluster_prune(request: web.Request) -> web.Response:
     gone = await control.prune_volumes(
         wanted, request.query.get("node", ""), warnings.append, await _must_keep(request)
     )
-    names = [on_host(volume.hostname, volume.name) for volume in gone]
+    names = [on_host(volume.node_ref or volume.hostname, volume.name) for volume in gone]
     return json_response({**prune_report(gone, names), "Warnings": warnings})
 
 

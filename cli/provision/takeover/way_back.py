@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from pyswarm.cli.api.types.objects import Network, Node, SecretOrConfig, Service, Task, Volume
 from pyswarm.cli.api.types.specs import Mount, ServiceSpec
+from pyswarm.cli.api.volume_names import volume_ref
 from pyswarm.cli.provision.takeover.anonymous import name_volumes
 from pyswarm.cli.provision.takeover.data import data_of, has_data, named_volumes, renumbered_slots, written_paths
 from pyswarm.cli.provision.takeover.inventory import HostContents, count_of, is_job, replicas_of
@@ -32,7 +33,7 @@ from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.text import abridged
 from pyswarm.common.types.copies import CopyState
-from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.names import is_path
 
 #: Earlier settings may not suit the data that a service has now.
 #: The only aspect in the baseline of a service whose former settings are not known.
@@ -320,7 +321,7 @@ def _of_service(service: MovedService, inventory: Inventory, volumes: Sequence[V
         own, home = _volumes_of(service, replica, volumes), inventory.hostname(replica.node_id)
         for volume in own:
             about = volume["Pyswarm"]
-            ref = on_host(about["Hostname"], volume["Name"])
+            ref = volume_ref(volume)
             if (about.get("Settings") or {}).get("SizeBytes"):
                 stop = quoted_command("pyswarm service scale", f"{service.name}=0")
                 remove = quoted_command("pyswarm volume rm", ref)

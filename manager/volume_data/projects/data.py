@@ -61,8 +61,13 @@ def is_shared(view: View, volume: Volume, project: str) -> bool:
 
 
 def shown(view: View, volume: Volume) -> str:
-    """Returns the volume's name with its host, in the form that commands take."""
-    return on_host(hostname_of(view, volume), volume.spec.name)
+    """Returns the volume's name with its host, in the form that commands take. No other volume has that name, as
+    the node's ID stands for a hostname under which another node has such a volume too.
+    """
+    name, hostname = volume.spec.name, hostname_of(view, volume)
+    others = (other for other in view.volumes.named(name) if other.node_id != volume.node_id)
+    is_shared = any(other.spec.name == name and hostname_of(view, other) == hostname for other in others)
+    return on_host(volume.node_id if is_shared else hostname, name)
 
 
 def in_words(view: View, volume: Volume) -> str:

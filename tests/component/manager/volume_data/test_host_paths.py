@@ -57,6 +57,19 @@ def test_a_restore_does_not_replace_the_files_of_a_host_that_only_has_the_lost_h
     assert user.started_on[-1] == (1,)
 
 
+def test_a_restore_replaces_the_files_of_a_host_that_has_joined_again_if_the_user_names_it(user: User) -> None:
+    user.up()
+    lost = user.write(1)
+    user.run(f"volume backup {DATA}")
+    user.lose(lost)
+    again = user.world.add_host(name=lost.name)
+    again.volumes[DATA] = Directory(data=(7,))
+    backup_id = user.run(f"backup ls -q {DATA}").split()[0]
+    user.run(f"volume restore --replace --force --node {again.node_id} {backup_id} {DATA}")
+    assert again.volumes[DATA].data == (1,)
+    assert (7,) in [directory.data for directory in again.volumes.values()]
+
+
 def test_three_failovers_in_a_row_rename_only_what_is_in_the_way(user: User) -> None:
     user.up()
     for count in range(1, 4):

@@ -9,6 +9,7 @@ from support.simulated.host import Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.manager.volume_data.backups.scheduling.metrics import backup_metrics
+from pyswarm.manager.volume_data.projects import data
 
 
 @pytest.fixture
@@ -48,7 +49,10 @@ def test_each_listed_volume_has_a_name_that_commands_accept_and_metrics_of_its_o
         backup_id = run(world, f"volume backup {ref}").split()[-1]
         assert run(world, f"backup ls -q {ref}").split() == [backup_id]
     assert f"name one as {min(ids)}/data" in refusal(world, "volume backup twin/data")
-    age, *_ = backup_metrics(world.store.view, world.loop.now())
+    view = world.store.view
+    # A drill's mounts find their data by these names.
+    assert {data.shown(view, volume) for volume in view.volumes.values()} == set(refs)
+    age, *_ = backup_metrics(view, world.loop.now())
     assert sorted(sample.labels["host"] for sample in age.samples) == sorted(ids)
 
 

@@ -152,6 +152,25 @@ def test_a_hostname_that_two_hosts_have_reboots_neither(swarm: Swarm) -> None:
     assert "move data to id3" in swarm.events
 
 
+def test_a_node_that_is_down_is_taken_for_its_namesake_only_at_the_same_address(swarm: Swarm) -> None:
+    former = swarm.nodes["former"] = node(4)
+    former |= {"ID": "former", "Spec": {"Availability": "active", "Labels": {}}}
+    former |= {"Status": {"State": "down", "Addr": "203.0.113.9"}}
+    former["Description"]["Hostname"] = "h2"
+    with pytest.raises(CliError, match="several nodes are called h2"):
+        run("h2")
+    assert not swarm.events
+    former["Status"]["Addr"] = swarm.nodes["id2"]["Status"]["Addr"]
+    run("h2")
+    assert "reboot h2" in swarm.events
+
+
+def test_the_id_of_a_node_without_an_ssh_address_is_not_given_to_ssh(swarm: Swarm) -> None:
+    swarm.nodes["id2"]["Spec"]["Labels"] = {}
+    with pytest.raises(CliError, match="the SSH address of h2 is not known"):
+        run("id2")
+
+
 def test_the_leader_is_last_and_each_manager_is_unlocked(swarm: Swarm) -> None:
     swarm.spec["EncryptionConfig"]["AutoLockManagers"] = True
     run("--all")
