@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.readable import until_readable
 from pyswarm.common.system import strict_path
 from pyswarm.common.system.children import children_of
 from pyswarm.common.system.held_sockets import start_detached
@@ -149,7 +150,9 @@ class HaproxyProcess:
         try:
             before = await self._status()
         except OverlayError:
-            self.kill_hung()  # A master may hang while its worker serves. Its successor reads the new files.
+            # A master may hang while its worker serves. Its successor reads the new files.
+            if await self._is_silent_on(self.master_socket):
+                self.kill_hung()
             raise
         with _translated("cannot clear the proxy's alerts"):
             os.truncate(self.directory / _ALERTS_FILE, 0)
@@ -183,8 +186,11 @@ class HaproxyProcess:
         """Returns whether haproxy's current worker has its socket for commands, and leaves a command unanswered
         for some seconds. That is not so for a haproxy that does not run, or that still reads its files.
         """
+        return await self._is_silent_on(self.admin_socket)
+
+    async def _is_silent_on(self, socket_path: Path) -> bool:
         try:
-            await _exchange(self.admin_socket, "show version")
+            await _exchange(socket_path, "show version")
         except TimeoutError:
             return True
         except BlockingIOError:  # Earlier commands have filled the socket's queue.
@@ -312,14 +318,24 @@ async def _exchange(socket_path: Path, line: str) -> str:
     with socket.socket(socket.AF_UNIX) as connection:
         connection.setblocking(False)
         connection.connect(str(socket_path))  # A Unix socket connects or fails at once.
-        loop = asyncio.get_running_loop()
+        connection.sendall(f"{line}\n".encode())
+        connection.shutdown(socket.SHUT_WR)
+        answer = b""
+        while received := await _receive(connection):
+            answer += received
+        return answer.decode(errors="replace")
+
+
+async def _receive(connection: socket.socket) -> bytes:
+    """Returns the next part of an answer, or no bytes at its end. Raises TimeoutError or another OSError."""
+    # The socket is read after the timeout too, because the daemon may have been held up, and not haproxy.
+    with suppress(TimeoutError):
         async with asyncio.timeout(_ANSWER_TIMEOUT_S):
-            await loop.sock_sendall(connection, f"{line}\n".encode())
-            connection.shutdown(socket.SHUT_WR)
-            answer = b""
-            while received := await loop.sock_recv(connection, 65536):
-                answer += received
-            return answer.decode(errors="replace")
+            await until_readable(connection.fileno())
+    try:
+        return connection.recv(65536)
+    except BlockingIOError:
+        raise TimeoutError from None
 
 
 def _parse_status(text: str) -> _Status | None:

@@ -3,11 +3,11 @@
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.overlay.proxy.process import HaproxyProcess
 
-#: The pause between two questions to haproxy.
+#: The pause after a question that haproxy has answered.
 ASK_S = 15.0
 #: After this many questions in a row without an answer, haproxy counts as hung. The questions are counted instead
 #: of the time, because the daemon itself may have been held up.
-MAX_UNANSWERED = 4
+MAX_UNANSWERED = 8
 
 
 async def replace_when_hung(process: HaproxyProcess, clock: Clock) -> None:

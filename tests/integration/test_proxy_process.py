@@ -5,8 +5,10 @@ import os
 import signal
 import socket
 import tempfile
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from support.agents import until
@@ -235,3 +237,32 @@ async def test_a_master_that_hangs_is_replaced_at_the_next_reload(
         await host.proxy.reload()
     await host.proxy.workers()
     assert await host.get() == "two"
+
+
+async def test_an_answer_counts_although_the_daemon_was_held_up(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await host.proxy.start()
+    worker = (await host.pids())["worker"]
+    os.kill(worker, signal.SIGSTOP)
+    await until(lambda: status(worker)["State"].startswith("T"), "the worker has stopped")
+    monkeypatch.setattr(process, "_ANSWER_TIMEOUT_S", 1.0)
+
+    def hold_up_the_daemon() -> None:
+        os.kill(worker, signal.SIGCONT)
+        time.sleep(1.5)
+
+    asyncio.get_running_loop().call_soon(hold_up_the_daemon)
+    assert not await host.proxy.is_silent()
+
+
+async def test_a_reload_that_runs_out_of_time_spares_a_master_that_answers(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await host.proxy.start()
+    pids = await host.pids()
+    with monkeypatch.context() as patched, pytest.raises(OverlayError):  # noqa: PT012
+        patched.setattr(process, "_LOAD_TIMEOUT_S", 0.0)
+        patched.setattr(host.proxy, "_serves", mock.AsyncMock(return_value=False))  # It still reads its files.
+        await host.proxy.reload()
+    assert await host.pids() == pids
