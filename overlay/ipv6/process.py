@@ -199,6 +199,11 @@ class RelayProcesses:
             processes = {port: (relay.pid, _duplicate_pidfd(relay, opened)) for port, relay in relays.items()}
             return await uninterrupted(asyncio.to_thread(_end_idle_connections, processes, max_connections))
 
+    @property
+    def may_hang(self) -> bool:
+        """Whether the last call of ``end_hung`` has found connections that wait for a relay."""
+        return bool(self._waiting.found)
+
     async def end_hung(self, now_s: float) -> list[RelayPort]:
         """Kills the TCP relays that have left connections waiting for ``_HUNG_S``, and have accepted and closed
         none in that time. Returns their ports.

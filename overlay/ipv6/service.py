@@ -123,6 +123,8 @@ class Ipv6Relays(OverlayPart):
             await self._processes.refresh()
             for port in await self._processes.end_hung(self._clock.monotonic()):
                 log.warning("the IPv6 relay of a published port hangs: replacing it", port=port.number)
+            if self._processes.may_hang:
+                self._retry_later()  # Two looks far apart can each find a new connection at a healthy relay.
             await self._restrict_relays()
             plan = plan_relays(wanted=self._wanted, in_mesh=self._in_mesh, running=self._processes.running)
             await self._processes.stop(plan.stop)

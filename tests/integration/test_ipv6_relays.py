@@ -390,10 +390,10 @@ async def test_a_relay_that_hangs_is_replaced_and_an_idle_relay_is_not(
         os.kill(before[WEB.published], signal.SIGSTOP)
 
         def is_replaced() -> bool:
-            relays.resync()
             return relay_pids().get(WEB.published) not in (None, before[WEB.published])
 
         with socket.create_connection(("::1", WEB.published)):
+            relays.resync()  # The further looks come without a request.
             await until(is_replaced, "another relay listens")
         connection = await asyncio.open_connection("::1", WEB.published)
         assert await echoed(connection, b"hello") == b"hello"
