@@ -24,7 +24,8 @@ class TransportPaths(msgspec.Struct, frozen=True):
     ``addrs`` has the address to ping and ``names`` the transport's name, both by node ID. ``mtu`` is the largest
     packet of a container that the paths have to carry. An empty ``device`` means the data-path interface itself,
     where a firewall may drop ICMP without harm. ``extra_bytes`` is the transport's overhead beyond that of VXLAN,
-    to which the setting ``mtu`` refers.
+    to which the setting ``mtu`` refers. Without networks, ``mtu`` is only what this host has room for, and
+    ``is_used`` is false.
     """
 
     addrs: Mapping[str, str]
@@ -32,6 +33,7 @@ class TransportPaths(msgspec.Struct, frozen=True):
     device: str
     mtu: int
     extra_bytes: int = 0
+    is_used: bool = True
 
 
 def host_paths(
@@ -47,8 +49,9 @@ def host_paths(
         by_transport.setdefault(network.transport or NetworkTransport.VXLAN, []).append(network)
     routed = by_transport.get(NetworkTransport.ROUTED, [])
     addrs = {peer: addr for peer, addr in probe_addrs(state, node_id).items() if addr}
-    mtu = _needed_mtu([*by_transport.get(NetworkTransport.VXLAN, []), *routed], clear.mtu(underlay))
-    found = [TransportPaths(addrs, {peer: clear.describe(peer) for peer in addrs}, names.DEVICE, mtu)]
+    networks = [*by_transport.get(NetworkTransport.VXLAN, []), *routed]
+    mtu, described = _needed_mtu(networks, clear.mtu(underlay)), {peer: clear.describe(peer) for peer in addrs}
+    found = [TransportPaths(addrs, described, names.DEVICE, mtu, is_used=bool(networks))]
     if (encrypted := transports.encrypted) is not None:
         # An encrypted swarm has no clear device, and its hosts may have no clear path.
         is_swarm_encrypted = probe_device(state, node_id) == names.ENCRYPTED_DEVICE
@@ -65,7 +68,9 @@ def host_paths(
         if is_swarm_encrypted:
             found = []
         if peers:
-            found.append(TransportPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes))
+            found.append(
+                TransportPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes, is_used=bool(networks))
+            )
     if routed:
         transport = transports.routed
         peers = clear.peers(state.nodes.values(), node_id, underlay.addr)
@@ -98,7 +103,8 @@ def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[st
         elif echo is not None:
             rtts_s.append(echo.rtt_s)
         probe = TransportProbe(paths.names[node_id], ok=echo is None or not echo.error)
-        if echo is not None and probe.ok and echo.size_bytes:
+        # A network that is created later gets an MTU that suits the host with the least room.
+        if echo is not None and probe.ok and echo.size_bytes and paths.is_used:
             probe = msgspec.structs.replace(probe, mtu=paths.mtu, path_mtu=echo.size_bytes)
         probes.append(probe)
     if errors and rtts_s:

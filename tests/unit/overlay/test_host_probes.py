@@ -6,9 +6,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyswarm.common.types import NetworkTransport
-from pyswarm.overlay.checks.hosts import TransportPaths, host_paths, oversized, probe_result
+from pyswarm.overlay.checks.hosts import TransportPaths, host_paths, narrow_transports, oversized, probe_result
 from pyswarm.overlay.checks.pathmtu import path_mtus
-from pyswarm.overlay.etcd.model import NetworkEntry, OverlayState
+from pyswarm.overlay.etcd.model import NetworkEntry, NodeEntry, OverlayState
 from pyswarm.overlay.linux.ping import Request
 from pyswarm.overlay.transport.choice import Transports
 from pyswarm.overlay.transport.vxlan import Vxlan
@@ -61,3 +61,16 @@ def test_a_routed_network_adds_a_path_without_a_tunnel() -> None:
     state = OverlayState(networks={"id": network})
     _, routed = host_paths(state, "n1", Underlay("192.0.2.1", 2, 1500), Transports(Vxlan()))
     assert (routed.device, routed.mtu) == ("", 1500)
+
+
+def test_lost_large_packets_count_only_if_a_network_sends_such_packets() -> None:
+    nodes = {f"n{n}": NodeEntry(f"n{n}", f"h{n}", f"192.0.2.{n}", n) for n in (1, 2)}
+
+    def lost_sizes(*networks: NetworkEntry) -> list[int]:
+        state = OverlayState(nodes=nodes, networks={network.network_id: network for network in networks})
+        (paths,) = host_paths(state, "n1", Underlay("192.0.2.1", 2, 9001), Transports(Vxlan()))
+        result = probe_result("n2", [(paths, {"n2": Echo(size_bytes=84)})])
+        return [probe.mtu for probe in narrow_transports(result)]
+
+    assert lost_sizes() == []
+    assert lost_sizes(NetworkEntry("id", "app", 4097, "10.0.1.0/24", "10.0.1.1", 1450)) == [1450]
