@@ -112,6 +112,8 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     macs: Mapping[str, str] = {}
     #: The engine's names of the networks that it is connected to; None if the engine was not asked.
     networks: frozenset[str] | None = None
+    #: Whether pyswarm has paused it to copy its volumes. ``paused`` is false then.
+    is_paused_for_backup: bool = False
     exit_code: int = 0
     #: Whether the kernel has ever killed one of its processes for lack of memory.
     oom_killed: bool = False

@@ -95,7 +95,7 @@ def without_pause(info: ContainerInfo, paused_for_backup: Set[str]) -> Container
     The task then stays in its service's load balancing, so new connections wait for the end of the pause instead
     of being refused.
     """
-    return replace(info, paused=False) if info.id in paused_for_backup else info
+    return replace(info, paused=False, is_paused_for_backup=True) if info.id in paused_for_backup else info
 
 
 def _mounts(shown: Mapping[str, Any]) -> tuple[ContainerMount, ...]:

@@ -96,6 +96,10 @@ class SharedNetworks:
             del self._sidecars[task.network_task_id]
             self._notify()
 
+    def sidecar_ids(self, task_id: str) -> frozenset[str]:
+        """Returns the IDs of the task's sidecars that have not ended."""
+        return frozenset(self._sidecars.get(task_id, ()))
+
     async def until_decided(self, task: Task) -> None:
         """Waits until the other task's network namespace, in which ``task`` is to run as a sidecar, is either
         usable or about to go away.

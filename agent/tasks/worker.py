@@ -486,11 +486,17 @@ class Worker:
         if self._allowed:
             await self._clean_up(found, by_task_id.keys())
         with Containment("agent.port-faults", None):
-            await self._check_ports()
+            await self._check_ports({container.task_id for container in found if container.is_paused_for_backup})
 
-    async def _check_ports(self) -> None:
-        """Reads the listening sockets of all running tasks, and has each task's watch judge them."""
-        watches = {m.port_faults: m.port_faults.pid for m in self._managers.values() if isinstance(m, TaskManager)}
+    async def _check_ports(self, paused_ids: Set[str]) -> None:
+        """Reads the listening sockets of all running tasks, and has each task's watch judge them. The tasks in
+        ``paused_ids`` are not judged, because a backup keeps them from accepting connections.
+        """
+        watches = {
+            manager.port_faults: 0 if task_id in paused_ids else manager.port_faults.pid
+            for task_id, manager in self._managers.items()
+            if isinstance(manager, TaskManager)
+        }
         pids = [pid for pid in watches.values() if pid]
         queues = await self._context.accept_queues(pids) if pids else {}
         for watch, pid in watches.items():

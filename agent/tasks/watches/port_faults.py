@@ -1,7 +1,7 @@
 """Finds out that clients get no answer from a running task, from the kernel's list of the task's sockets.
 
 - ``CLOSED``: the task has listened on a TCP port that is published or serves a domain, and now listens on no
-  such port.
+  such port. The end of a sidecar excuses that, because the sidecar may have been the listener.
 - ``STALLED``: connections wait on one of its service's ports, and the task accepts no connection on any port. For
   a service that declares no TCP port, every port counts.
 
@@ -45,6 +45,7 @@ class PortFaults:
         self._context = context
         self.fault = watched.task.status.port_fault
         self._has_listened = self.fault is PortFault.CLOSED
+        self._sidecar_ids = frozenset[str]()
         self._lasting = Lasting[tuple[PortFault, int]](LASTING_S)
         #: How many connections the task had accepted at the last look.
         self._accepted: int | None = None
@@ -94,7 +95,10 @@ class PortFaults:
 
     def _fault_in(self, queues: AcceptQueues) -> tuple[PortFault, int] | None:
         """Returns the fault that one look shows, with a number that changes when the task makes progress."""
-        published = self._published
+        published, sidecar_ids = self._published, self._context.shared_networks.sidecar_ids(self._watched.task.id)
+        if not self._sidecar_ids <= sidecar_ids:
+            self._has_listened = False
+        self._sidecar_ids = sidecar_ids
         if not published.isdisjoint(queues.waiting):
             self._has_listened = True
         elif published and self._has_listened:

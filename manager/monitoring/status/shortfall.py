@@ -25,6 +25,7 @@ from pyswarm.common.services.replicas import (
     ended_at,
     event_at,
     has_run,
+    is_meant_to_end,
     lacking_since,
     ready_until,
     replicas_of,
@@ -113,7 +114,7 @@ def outage_of(view: View, service: Service, counts: ServiceStatus, now: datetime
     """Returns the replica that a server with an outage has lacked longest, and since when the server has had no
     ready task. Returns None for any other service.
     """
-    if counts.running_tasks or service.spec.mode.is_job or not serves_clients(service):
+    if counts.running_tasks or not serves_clients(service) or is_meant_to_end(service, service.spec.task_template):
         return None
     tasks = view.tasks.by_service(service.id)
     if is_stopped(view, service) or not any(map(_shows_past_service, tasks)):

@@ -6,12 +6,13 @@ import pytest
 from msgspec.structs import replace
 from support.agents import a_task, until
 from support.fake_engine import FakeEngine
-from support.worker_bench import NODE, S, WorkerBench, bench
+from support.worker_bench import NODE, S, WorkerBench, bench, wanted
 
 from pyswarm.agent.engine import OOM_EXIT_S, EngineEvent
+from pyswarm.agent.engine.container_info import without_pause
 from pyswarm.agent.host.engine_monitor import AUDIT_S
 from pyswarm.common.causes import PortFault
-from pyswarm.common.types import PortConfig, Task, TaskStatus
+from pyswarm.common.types import HostOptions, PortConfig, Task, TaskStatus
 from pyswarm.overlay.api import AcceptQueues
 
 OPEN, CLOSED, WAITING = AcceptQueues({80: 0}), AcceptQueues({9090: 0}), AcceptQueues({80: 3}, 7)
@@ -78,6 +79,30 @@ async def test_every_port_counts_if_the_service_declares_none_unless_the_task_is
         node.engine.pause(task.container_name, paused=False)
         await until(lambda: not reported(node, task).is_paused, "the end of the pause")
         assert (await faults_after(node, task, *[WAITING] * 5))[-1] is PortFault.STALLED
+
+
+async def test_a_task_that_a_backup_has_paused_may_leave_connections_waiting(tmp_path: Path) -> None:
+    task = server()
+    async with bench(tmp_path, assigned=[task]) as node:
+        await node.reaches(task, S.RUNNING)
+        running = node.engine.found[task.container_name]
+        node.engine.found[task.container_name] = without_pause(replace(running, paused=True), {running.id})
+        assert set(await faults_after(node, task, *[WAITING] * 8)) == {None}
+        node.engine.found[task.container_name] = running
+        assert (await faults_after(node, task, *[WAITING] * 5))[-1] is PortFault.STALLED
+
+
+async def test_a_port_that_closes_with_a_stopped_sidecar_is_no_fault_of_its_owner(tmp_path: Path) -> None:
+    owner, sidecar = server(), a_task(NODE, slot=2)
+    spec = replace(sidecar.spec, pyswarm=HostOptions(network_service=owner.service_name))
+    sidecar = replace(sidecar, spec=spec, network_container=owner.container_name)
+    async with bench(tmp_path, assigned=[owner, sidecar]) as node:
+        await node.reaches(sidecar, S.RUNNING)
+        assert await faults_after(node, owner, OPEN) == [None]
+        await node.worker.incremental([wanted(sidecar, S.SHUTDOWN)])
+        await node.reaches(sidecar, S.SHUTDOWN)
+        assert set(await faults_after(node, owner, *[CLOSED] * 6)) == {None}
+        assert (await faults_after(node, owner, OPEN, *[CLOSED] * 5))[-1] is PortFault.CLOSED
 
 
 async def test_a_restart_of_the_agent_keeps_the_findings(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from support.status_world import (
 )
 
 from pyswarm.common.causes import DecisionCause, PortFault
+from pyswarm.common.docker.labels import EXPOSE_LABEL
 from pyswarm.common.types import (
     Endpoint,
     PortConfig,
@@ -93,6 +94,14 @@ def test_a_server_that_nobody_expects_to_answer_is_quiet() -> None:
     assert not status_of(WEB, ended, starting(WEB, age_s=20)).problems, "it was stopped in between"
     assert not status_of(replace(WEB, stopped=ServiceStop()), ended).problems
     assert not status_of(server(replicas=0), ended).problems
+
+
+def test_a_migration_that_has_inherited_an_exposed_port_may_wait_for_its_next_run() -> None:
+    once = server(policy=RestartPolicy(condition="none"))
+    migration = replace(once, endpoint=Endpoint(), spec=replace(once.spec, labels={EXPOSE_LABEL: "80"}))
+    tasks = tasks_while_waiting("its new task to become ready", 31)
+    assert not status_of(migration, *tasks).problems
+    assert status_of(once, *tasks).problems, "a published port makes it a server"
 
 
 def test_an_excuse_only_puts_off_the_error() -> None:
