@@ -39,12 +39,15 @@ class TaskState(StrEnum):
     #: Whether the state comes after ``RUNNING``, so that the task is over for the managers. The container of an
     #: ``ORPHANED`` task may still run, as the managers have given up the task without hearing of its end.
     ended: bool
+    #: Whether a task with this desired state is to run or, for a job, to run to its end.
+    is_wanted: bool
 
     def __init__(self, _value: str) -> None:
         # Attributes, not properties, as they are read several times whenever a task changes.
         before = type(self).__members__
         self.rank = len(before)
         self.ended = "RUNNING" in before
+        self.is_wanted = "COMPLETE" not in before
 
 
 #: The ``reason`` of a task that an update or a rollback made.
@@ -350,7 +353,7 @@ class Task(Object, frozen=True):
     @property
     def is_wanted(self) -> bool:
         """Whether the task is to run or, for a job, to run to its end."""
-        return self.desired_state.rank <= TaskState.COMPLETE.rank
+        return self.desired_state.is_wanted
 
     @property
     def is_successor(self) -> bool:
@@ -362,7 +365,7 @@ class Task(Object, frozen=True):
     @property
     def is_serving(self) -> bool:
         """Whether the task may get traffic: it runs, is healthy, is not paused, and is to go on."""
-        return self.status.can_serve and self.is_wanted
+        return self.desired_state.is_wanted and self.status.can_serve
 
     @property
     def is_attachment(self) -> bool:

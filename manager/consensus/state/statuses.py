@@ -10,8 +10,9 @@ def status_of(view: View, service: Service) -> ServiceStatus:
     Of a job service, only the current run counts. A task does not count as running if it is told to stop, is
     unhealthy or paused, or went down with its node.
     """
-    run = service.job_run
-    tasks = [task for task in view.tasks.by_service(service.id) if run is None or task.job_iteration == run]
+    tasks = view.tasks.by_service(service.id)
+    if (run := service.job_run) is not None:
+        tasks = [task for task in tasks if task.job_iteration == run]
     completed = sum(t.status.state is TaskState.COMPLETE for t in tasks) if service.spec.mode.is_job else 0
     return ServiceStatus(
         service_id=service.id,

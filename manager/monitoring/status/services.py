@@ -187,6 +187,8 @@ def _outage_problem(
 
 def _running_problem(view: View, health: ServiceHealth, now: datetime) -> Problem | None:
     """Returns the problem of ready tasks that are unresponsive or keep losing processes, or None."""
+    if not health.faulty:
+        return None
     if unresponsive := health.unresponsive:
         explanation = explain_unresponsive(view, unresponsive, health.counts.running_tasks, health.silent)
         severity = Severity.ERROR if health.is_unresponsive else Severity.WARNING

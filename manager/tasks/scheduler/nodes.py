@@ -212,7 +212,7 @@ class ClusterLoad:
             self._add(new.node_id, counted, -1)
             self._add(new.node_id, new)
             self.touched.note(new.node_id)
-        failed = new.status.state in (TaskState.FAILED, TaskState.REJECTED)
+        failed = new.status.state in _FAILED_STATES
         if failed and (counted is None or not counted.status.state.ended):
             self.failures.note(new, new.updated_at.timestamp())
 
@@ -330,6 +330,7 @@ class ChangedNodes:
 
 
 _NONE: Mapping[str, int] = {}
+_FAILED_STATES = (TaskState.FAILED, TaskState.REJECTED)
 
 
 def _weight(task: Task) -> tuple[bool, bool]:
