@@ -68,11 +68,14 @@ def configured_jails(dump: str) -> Iterator[Jail]:
             _, name, _, _, pairs = ast.literal_eval(line)
             settings = {key: str(value) for key, value in pairs}
             if found := _INSERTION.search(settings["actionstart"]):
-                chain, option, listed = found.groups()
+                written, option, listed = found.groups()
                 ports = re.sub(r"[A-Za-z][\w-]*", lambda word: str(socket.getservbyname(word[0])), listed)
                 protocols = tuple(settings["protocol"].split(","))
-                if _PORT_LIST.fullmatch(ports):
-                    yield Jail(str(name), settings["name"], chain, protocols, ports, option == "--dports")
+                # After release 1.1.0, an action loops over a list of chains.
+                chains = re.findall(r"[^,\s]+", settings["chain"]) if written == "$chain" else [written]
+                for chain in chains:
+                    if _PORT_LIST.fullmatch(ports):
+                        yield Jail(str(name), settings["name"], chain, protocols, ports, option == "--dports")
 
 
 def _jail_of(rule: AdminRule) -> Iterator[Jail]:

@@ -147,10 +147,8 @@ def _add_detour(chains: Chains, jump: AdminRule, pairs: Sequence[_Pair]) -> Chan
     for key, packet in diverted.items():
         in_all_states = (before for before, _ in pairs if (before.port, before.direction) == key)
         matched = set[AdminRule]().union(*(reduced(chains, before)[1] for before in in_all_states))
-        # ufw's logging chains name the port again, and decide nothing.
-        copied = [
-            rule for rule in chains[jump.target] if rule in matched and not rule.target.startswith(_UFW_LOGGING)
-        ]
+        own = (rule for rule in chains[jump.target] if rule in matched)
+        copied = [copy for rule in own for copy in _with_logging_inlined(chains, rule)]
         if not any(
             rule.is_final and open_conditions(rule, packet) == frozenset() and not _has_state(rule)
             for rule in copied
@@ -173,6 +171,17 @@ def _add_detour(chains: Chains, jump: AdminRule, pairs: Sequence[_Pair]) -> Chan
         commands=[*map(_as_command, (f"-N {name}", *filling)), *_commands(jump, [entry])],
         detour=name,
     )
+
+
+def _with_logging_inlined(chains: Chains, rule: AdminRule) -> list[AdminRule]:
+    """Returns a rule of ufw as it is, or for a jump to a logging chain, the rule there that logs for that jump.
+    A detour cannot use that chain, whose rules repeat the conditions of their jumps, with the port.
+    """
+    if not rule.target.startswith(_UFW_LOGGING):
+        return [rule]
+    logging = (inner for inner in chains.get(rule.target, ()) if inner.target == "LOG")
+    fitting = (inner for inner in logging if set(rule.conditions) <= set(inner.conditions))
+    return sorted(fitting, key=lambda inner: len(inner.conditions))[:1]
 
 
 def _has_state(rule: AdminRule) -> bool:

@@ -207,6 +207,10 @@ JAIL_DUMP = (
     '{ <iptables> -I DOCKER-USER -p $proto -m multiport --dports https,8080 -j f2b-own; }\\ndone"], '
     "['protocol', 'tcp'], ['name', 'own']]]"
 )
+#: The same from a release after 1.1.0, whose action takes several chains.
+LOOPING_JAIL_DUMP = JAIL_DUMP.replace("DOCKER-USER", "$chain").replace(
+    "]]]", "], ['chain', 'INPUT,DOCKER-USER']]]"
+)
 JAIL = ("DOCKER-USER -p tcp -m multiport --dports 443,8080 -j f2b-own", "f2b-own -j RETURN")
 AFTER_RULES = {"DOCKER-USER": "/etc/ufw/after.rules"}
 
@@ -222,6 +226,7 @@ def firewall_obstacles(rules: Sequence[str], ports: Sequence[MeshPort] = PORTS, 
         ((JAIL[0], "f2b-own -s 192.0.2.7/32 -j REJECT", JAIL[1]), "", "own"),
         ((JAIL[0].replace("-j f2b-own", "-m set --match-set f2b-own src -j REJECT"),), "", "own"),
         ((), JAIL_DUMP, "web"),
+        ((), LOOPING_JAIL_DUMP, "web"),
         (JAIL, f"['set', 'no jail']\n{JAIL_DUMP}", "web"),
     ],
 )
@@ -277,6 +282,33 @@ def test_ufws_own_rules_get_a_detour_in_its_file_that_keeps_their_order() -> Non
     assert "run 'ufw reload'" in found
     assert "iptables" not in found
     assert not firewall_obstacles((ESTABLISHED, *(line[3:] for line in changed.lines[1:]), DROP_OTHERS, *own))
+
+
+def test_a_detour_logs_what_ufws_own_rules_log() -> None:
+    port, client = "-p tcp -m tcp --dport 8080", "-s 192.0.2.7/32"
+    log = '-m conntrack --ctstate NEW -m limit --limit 3/min -j LOG --log-prefix "[UFW {}] "'
+    own = [
+        rule
+        for match, verdict, word in ((f"{client} {port}", "DROP", "BLOCK"), (port, "ACCEPT", "ALLOW"))
+        for rule in (
+            f"ufw-user-logging-forward {match} {log.format(word)}",
+            f"ufw-user-logging-forward {match} -j RETURN",
+            f"ufw-user-forward {match} -j ufw-user-logging-forward",
+            f"ufw-user-forward {match} -j {verdict}",
+        )
+    ]
+    (changed,) = review(
+        listing((ESTABLISHED, "DOCKER-USER -j ufw-user-forward", DROP_OTHERS, *own)), PORTS, PATHS
+    ).changed
+    copies = [(client in line, line.partition(" -j ")[2]) for line in changed.lines if "8080" in line]
+    assert copies == [
+        (True, 'LOG --log-prefix "[UFW BLOCK] "'),
+        (True, "DROP"),
+        (False, 'LOG --log-prefix "[UFW ALLOW] "'),
+        (False, "ACCEPT"),
+    ]
+    mended = (ESTABLISHED, *(line[3:] for line in changed.lines[1:]), DROP_OTHERS, *own)
+    assert not firewall_obstacles(mended)
 
 
 def test_a_reload_of_ufw_is_followed_by_a_restart_of_the_jails_that_it_empties() -> None:
