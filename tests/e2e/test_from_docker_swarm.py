@@ -24,6 +24,8 @@ def lab() -> Iterator[Lab]:
         made.down()
         made.up(len(HOSTS), "--stock", "--engine", available_engine("28"))
         yield made
+        # With cgroup v1, no signal ends a paused container.
+        made.docker(HOSTS[-1], "unpause", "paused", check=False)
 
 
 def test_everything_arrives_and_returns_with_its_data(lab: Lab) -> None:

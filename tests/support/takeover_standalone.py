@@ -22,6 +22,8 @@ _RUN = {
     "guest": "--network lan --link fixed:linked",
     "plain": "-p 8092:80 --restart always",
     "mixed": "--network shop_default",
+    "paused": "--network lan",
+    "stopped": "--restart always",
 }
 #: The names by which each container finds others, and who must answer.
 _NAMES = {
@@ -56,6 +58,7 @@ class StandaloneContainers:
             *(f"{run} {name} {options} busybox {shlex.join(_SERVER)} {name}" for name, options in _RUN.items()),
             f"{run} sidecar --network container:shop-db-1 busybox sleep 86400",
             "docker network connect shared mixed",
+            "docker pause paused; docker stop stopped",
         ]
         self._sh(self._host, "\n".join(lines))
 
@@ -75,7 +78,8 @@ class StandaloneContainers:
         return {
             container["Name"]: (
                 container["Id"],
-                container["State"]["Running"],
+                container["State"]["Status"],
+                container["HostConfig"]["RestartPolicy"],
                 container["NetworkSettings"]["Ports"],
                 {
                     name: (sorted(endpoint["Aliases"] or ()), endpoint["IPAMConfig"] or {}, endpoint["Links"])

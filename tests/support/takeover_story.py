@@ -20,7 +20,12 @@ x-idle: &idle
   networks: [shared]
   deploy: {endpoint_mode: $ENDPOINT_MODE}
 services:
-  db: {<<: *idle, volumes: ["data:/data"], secrets: [key, own, greeting], configs: [settings]}
+  db:
+    <<: *idle
+    command: [/start]
+    volumes: ["data:/data"]
+    secrets: [key, own, greeting]
+    configs: [settings, {source: start, target: /start, mode: 0555}]
   shards:
     <<: *idle
     volumes: ["shard:/data", /more]
@@ -45,7 +50,7 @@ services:
                traefik.http.services.web.loadbalancer.server.port: "80"}
 volumes: {data: {}, shard: {name: "shard-{{.Task.Slot}}"}}
 secrets: {key: {external: true}, greeting: {external: true}, own: {file: own.txt}}
-configs: {settings: {external: true}}
+configs: {settings: {external: true}, start: {file: start.sh}}
 networks: {shared: {external: true}}
 """).substitute(ENDPOINT_MODE=ENDPOINT_MODE, PUBLISH_MODE=PUBLISH_MODE)
 #: The directories with data, by the service.
@@ -74,6 +79,7 @@ class Story:
         self.sh(
             first,
             f"""cd /srv; printf %s {shlex.quote(STACK)} >stack.yml; printf own >own.txt
+            printf '%s\\n' '#!/bin/sh' 'trap exit TERM; sleep 86400 & wait' >start.sh
             echo {base64.b64encode(BINARY).decode()} | base64 -d | docker secret create --label 'price=$5' key -
             printf '{{{{.Service.Name}}}} {{{{secret "own"}}}}' >greeting
             docker secret create --template-driver golang greeting greeting

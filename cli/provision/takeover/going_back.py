@@ -8,7 +8,6 @@ import json
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
-from http import HTTPStatus
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -18,7 +17,7 @@ from pyswarm.cli.api.mixed_releases import has_older_host
 from pyswarm.cli.api.types.objects import NetworkSpec
 from pyswarm.cli.api.types.specs import ServiceSpec
 from pyswarm.cli.provision.health import wait_while
-from pyswarm.cli.provision.takeover import actions, answers, way_back
+from pyswarm.cli.provision.takeover import actions, answers, standalone, way_back
 from pyswarm.cli.provision.takeover.inventory import (
     HostContents,
     attachments_in,
@@ -40,7 +39,7 @@ from pyswarm.cli.provision.takeover.record import (
 from pyswarm.cli.provision.takeover.secrets import remove_reader
 from pyswarm.cli.provision.takeover.survey import contents_of, survey_new_swarm, without_empty_volumes
 from pyswarm.cli.provision.takeover.taking_over import complete_repairs, pause_docker_swarm
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, ignoring_status
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.common.text import abridged
 
@@ -187,6 +186,12 @@ class GoingBack:
             actions.hold_volumes(journal, services)
         containers = {node_id: tuple(each["Id"] for each in host.running) for node_id, host in hosts.items()}
         returning = Returning(services=services, attachments=attachments, containers=containers)
+        if journal.record.has_reached(Step.LEAVE):
+            returning = replace(
+                returning,
+                paused={node_id: standalone.paused_ids(host) for node_id, host in hosts.items()},
+                stopped_always={node_id: standalone.stopped_always_ids(host) for node_id, host in hosts.items()},
+            )
         journal.record = replace(journal.record, returning=returning)
 
     def _halt(self) -> None:
@@ -198,6 +203,15 @@ class GoingBack:
         warn(None, actions.leave_pyswarm(self._journal))
         if self._journal.record.has_reached(Step.START):
             actions.require_no_task(self._journal)
+        # The next step cannot do this, as it may be repeated while an engine is down.
+        self._set_restart_policies("no")
+
+    def _set_restart_policies(self, policy: str) -> None:
+        """Gives a restart policy to the stopped containers that the engines would start when they restart."""
+        ids = self._returning.stopped_always
+        self._journal.each(
+            lambda machine, member: standalone.set_restart_policy(machine, ids.get(member.id, ()), policy)
+        )
 
     def _restore(self) -> None:
         journal = self._journal
@@ -282,6 +296,7 @@ class GoingBack:
             actions.change(journal, docker, f"/services/{service.id}", edit)
         wanted = self._availabilities(keeps_pause=False)
         actions.set_availabilities(journal, docker, wanted)
+        self._set_restart_policies("always")
         journal.each(self._start_containers)
         actions.connect(journal, self._former_attachments, to_pyswarm=False)
         settled = {s.id: s.count for s in services if s.count and len({r.node_id for r in s.replicas}) == 1}
@@ -312,24 +327,8 @@ class GoingBack:
         return ""
 
     def _start_containers(self, machine: Machine, member: Member) -> None:
-        """Starts the standalone containers that have stopped with their engine, the oldest first. A container that
-        shares the network of another, or has a link to it, starts only once the other runs.
-        """
-        waiting = list(reversed(self._returning.containers.get(member.id, ())))
-        while True:
-            failures = {}
-            for container_id in waiting:
-                try:
-                    with ignoring_status(HTTPStatus.NOT_FOUND):
-                        machine.engine.post(f"/containers/{container_id}/start")
-                except DaemonError as exc:
-                    failures[container_id] = (
-                        f"container {container_id[:12]} on {machine.hostname} does not start: {exc}"
-                    )
-            if len(failures) in (0, len(waiting)):
-                break
-            waiting = list(failures)
-        warn(None, list(failures.values()))
+        running, paused = self._returning.containers, self._returning.paused
+        warn(None, standalone.start_again(machine, running.get(member.id, ()), paused.get(member.id, ())))
 
     def _release(self) -> None:
         journal = self._journal

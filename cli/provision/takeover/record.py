@@ -219,6 +219,10 @@ class Returning(Struct, frozen=True, kw_only=True):
     attachments: tuple[Attachment, ...] = ()
     #: The IDs of the running standalone containers, the newest first, by the ID of their node.
     containers: dict[str, tuple[str, ...]] = {}
+    #: The IDs of those that are paused.
+    paused: dict[str, tuple[str, ...]] = {}
+    #: The IDs of the stopped standalone containers that have the restart policy ``always``.
+    stopped_always: dict[str, tuple[str, ...]] = {}
 
 
 class Record(Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Repairs what an engine does to its standalone containers when it leaves Docker Swarm.
+"""Repairs what an engine does to its standalone containers when it leaves Docker Swarm, or restarts for an undo.
 
 Engines 20.10 to 29 do three things to containers that were never in the swarm (moby, ``Cluster.Leave``):
 
@@ -10,20 +10,28 @@ Engines 20.10 to 29 do three things to containers that were never in the swarm (
    addresses, and temporary containers occupy the addresses that were free between them.
 3. They remove each running container that has the node's ID in a label. That cannot be repaired, and neither can
    the loss of a fixed MAC address by rule 2, so ``obstacles.py`` asks for such containers to be stopped.
+
+An engine reads a swarm's saved state when it starts, so an undo restarts the engine:
+
+4. The running containers are started again, and those that were paused are paused again.
+5. The engine would start each stopped container that has the restart policy ``always``. So such a container has no
+   restart policy while the engine restarts.
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from http import HTTPStatus
 from ipaddress import IPv4Address, IPv4Network
 from itertools import islice, takewhile
 from typing import Any
 
 from pyswarm.cli.provision.takeover import actions
-from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, HELPER, endpoints_of
+from pyswarm.cli.provision.takeover.inventory import EGRESS_NETWORK, HELPER, HostContents, endpoints_of
 from pyswarm.cli.provision.takeover.machine import Machine
 from pyswarm.cli.provision.takeover.record import LocalConnection
 from pyswarm.cli.provision.takeover.survey import found, standalone_containers
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, ignoring_status
 from pyswarm.common.command_lines import quoted_command
 
 #: The end of a container's name between the two renamings.
@@ -41,6 +49,7 @@ def repair(machine: Machine, connections: Sequence[LocalConnection]) -> list[str
     be repeated. Returns a warning for each container that is not as it was.
     """
     problems = [(c["Name"].lstrip("/"), _renew_names(machine, c)) for c in standalone_containers(machine.engine)]
+    problems += [(c.container_name, _disconnect_if_changed(machine, c)) for c in connections]
     problems += [(connection.container_name, _reconnect(machine, connection)) for connection in connections]
     if connections:
         actions.remove_containers(machine, f"{HELPER}={_PLACEHOLDER}")
@@ -54,7 +63,9 @@ def _renew_names(machine: Machine, container: Mapping[str, Any]) -> str:
     present = container["Name"].lstrip("/")
     name, path = present.removesuffix(_RENAMED), f"/containers/{container['Id']}"
     if present == name:
-        if not container["State"]["Running"] or endpoints_of(container).keys() <= _WITHOUT_NAMES:
+        # A container that waits for its restart gets its records when it starts, and the engine may not rename it.
+        is_up = container["State"]["Running"] and not container["State"]["Restarting"]
+        if not is_up or endpoints_of(container).keys() <= _WITHOUT_NAMES:
             return ""
         try:
             machine.engine.post(f"{path}/rename", name=name + _RENAMED)
@@ -74,21 +85,40 @@ def _rename_if_present(machine: Machine, path: str, name: str) -> None:
         machine.engine.post(f"{path}/rename", name=name)
 
 
+def _disconnect_if_changed(machine: Machine, connection: LocalConnection) -> str:
+    """Cuts a connection that lacks its settings or its address, and returns the end of a warning or an empty text.
+
+    If a container restarts while it is cut off, the engine connects it without its settings, at an address that
+    may be another container's.
+    """
+    container = found(machine.engine, f"/containers/{connection.container_id}/json")
+    if container is None or (endpoint := endpoints_of(container).get(connection.network)) is None:
+        return ""
+    settings = json.loads(connection.settings_json)
+    addrs = {connection.addr, endpoint.get("IPAddress")} - {"", None}
+    macs = {settings.pop("MacAddress", ""), endpoint.get("MacAddress")} - {"", None}
+    has_aliases = set(settings.get("Aliases", ())) <= set(endpoint.get("Aliases") or ())
+    if len(addrs) <= 1 and len(macs) <= 1 and has_aliases and all(map(endpoint.get, settings)):
+        return ""
+    try:
+        machine.engine.post(f"/networks/{connection.network}/disconnect", {"Container": connection.container_id})
+    except DaemonError as exc:
+        return f"has lost its settings on {connection.network}, and cannot be connected anew: {exc}"
+    return ""
+
+
 def _reconnect(machine: Machine, connection: LocalConnection) -> str:
     """Applies rule 2 to a connection, and returns the end of a warning or an empty text."""
     engine, settings = machine.engine, json.loads(connection.settings_json)
     container_path, path = f"/containers/{connection.container_id}/json", f"/networks/{connection.network}"
-    if (container := found(engine, container_path)) is None:
+    if (container := found(engine, container_path)) is None or connection.network in endpoints_of(container):
         return ""
     try:
-        if (endpoint := endpoints_of(container).get(connection.network)) is not None:
-            if set(settings.get("Aliases", ())) <= set(endpoint.get("Aliases") or ()):
-                return ""
-            # The container has restarted meanwhile, and the engine has connected it without its settings.
-            engine.post(f"{path}/disconnect", {"Container": connection.container_id})
         if connection.addr and not (settings.get("IPAMConfig") or {}).get("IPv4Address"):
-            for _ in islice(free_addrs_below(connection, engine.get(path)), _MAX_PLACEHOLDERS):
-                _occupy_address(machine, connection.network)
+            # If a placeholder does not start, another address is still better than no connection.
+            with suppress(DaemonError):
+                for _ in islice(free_addrs_below(connection, engine.get(path)), _MAX_PLACEHOLDERS):
+                    _occupy_address(machine, connection.network)
         engine.post(f"{path}/connect", {"Container": connection.container_id, "EndpointConfig": settings})
         addr = endpoints_of(engine.get(container_path)).get(connection.network, {}).get("IPAddress")
     except DaemonError as exc:
@@ -134,3 +164,54 @@ def _start_if_failed(machine: Machine, container_id: str) -> str:
     except DaemonError as exc:
         return f"does not start: {exc}"
     return ""
+
+
+def paused_ids(host: HostContents) -> tuple[str, ...]:
+    """Returns the IDs of a host's standalone containers that are paused."""
+    return tuple(container["Id"] for container in host.running if container["State"]["Paused"])
+
+
+def stopped_always_ids(host: HostContents) -> tuple[str, ...]:
+    """Returns the IDs of the containers of rule 5."""
+    stopped = (container for container in host.standalone if container["State"]["Status"] == "exited")
+    return tuple(c["Id"] for c in stopped if c["HostConfig"]["RestartPolicy"]["Name"] == "always")
+
+
+def set_restart_policy(machine: Machine, container_ids: Iterable[str], policy: str) -> None:
+    """Gives a restart policy to those of the containers that still exist."""
+    for container_id in container_ids:
+        with ignoring_status(HTTPStatus.NOT_FOUND):
+            machine.engine.post(f"/containers/{container_id}/update", {"RestartPolicy": {"Name": policy}})
+
+
+def start_again(machine: Machine, container_ids: Sequence[str], paused: Iterable[str]) -> list[str]:
+    """Applies rule 4, and returns a warning for each container that does not start. ``container_ids`` has the
+    newest container first. It can be repeated.
+
+    A container that shares the network of another, or has a link to it, starts only once the other runs.
+    """
+    waiting = list(reversed(container_ids))
+    while True:
+        failures = {}
+        for container_id in waiting:
+            try:
+                # The engine reports a conflict for a container that is still paused, or paused again.
+                if not _is_paused(machine, container_id):
+                    with ignoring_status(HTTPStatus.NOT_FOUND):
+                        machine.engine.post(f"/containers/{container_id}/start")
+            except DaemonError as exc:
+                failures[container_id] = (
+                    f"container {container_id[:12]} on {machine.hostname} does not start: {exc}"
+                )
+        if len(failures) in (0, len(waiting)):
+            break
+        waiting = list(failures)
+    for container_id in paused:
+        with ignoring_status(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+            machine.engine.post(f"/containers/{container_id}/pause")
+    return list(failures.values())
+
+
+def _is_paused(machine: Machine, container_id: str) -> bool:
+    container = found(machine.engine, f"/containers/{container_id}/json")
+    return container is not None and bool(container["State"]["Paused"])

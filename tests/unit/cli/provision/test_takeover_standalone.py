@@ -3,6 +3,7 @@
 """
 
 import json
+from collections.abc import Sequence
 from copy import deepcopy
 from datetime import UTC, datetime
 from itertools import count
@@ -34,7 +35,7 @@ def container(name: str, labels: Any = None, **networks: Any) -> dict[str, Any]:
         "Name": f"/{name}",
         "Config": {"Labels": labels},
         "HostConfig": {},
-        "State": {"Running": True, "Restarting": False},
+        "State": {"Running": True, "Restarting": False, "Paused": False, "Status": "running"},
         "NetworkSettings": {"Networks": networks},
     }
 
@@ -47,6 +48,7 @@ class LeftEngine:
         #: The containers that have their DNS records on the network ``new``.
         self.named: set[str] = set()
         self.changes_left: float = float("inf")
+        self.starts_placeholders = True
         self._numbers = count()
         for networks in self._networks().values():
             networks.pop("old", None)
@@ -84,7 +86,10 @@ class LeftEngine:
         if "old" in self._networks()[key]:
             raise DaemonError(403, "endpoint already exists")
         lowest = next(number for number in count(2) if f"{PREFIX}{number}" not in self._addrs().values())
-        self._networks()[key]["old"] = endpoint(lowest, **settings)
+        addr = settings.get("IPAMConfig", {}).get("IPv4Address", f"{PREFIX}{lowest}")
+        if addr in self._addrs().values():
+            raise DaemonError(403, "Address already in use")
+        self._networks()[key]["old"] = endpoint(int(addr.removeprefix(PREFIX)), **settings)
 
     def post(self, path: str, body: Any = None, **query: str) -> Any:
         self._spend()
@@ -93,8 +98,15 @@ class LeftEngine:
                 created = container(f"new{next(self._numbers)}", body["Labels"])
                 self.containers[created["Id"]] = created
                 return created
-            case ["containers", key, "start"]:
+            case ["containers", key, "start"] if key.startswith("id-new"):
+                if not self.starts_placeholders:
+                    raise DaemonError(500, "no space left on device")
                 self._connect(key, {})
+            case ["containers", key, "start" | "pause" as verb]:
+                state = self.containers[key]["State"]
+                if state["Paused"]:
+                    raise DaemonError(409, "the container is paused")
+                state.update(Running=True, Paused=verb == "pause")
             case ["containers", key, "rename"]:
                 self.containers[key]["Name"] = f"/{query['name']}"
                 self.named.add(key)
@@ -117,8 +129,8 @@ CONTAINERS = (
 )
 
 
-def repair(engine: LeftEngine) -> list[str]:
-    host = HostContents("h1", {}, standalone=CONTAINERS, attachable_networks=frozenset({"old"}))
+def repair(engine: LeftEngine, before: Sequence[dict[str, Any]] = CONTAINERS) -> list[str]:
+    host = HostContents("h1", {}, standalone=before, attachable_networks=frozenset({"old"}))
     machine: Any = SimpleNamespace(engine=engine, hostname="h1")
     return standalone.repair(machine, local_connections(host))
 
@@ -145,6 +157,41 @@ def test_a_container_that_has_restarted_meanwhile_gets_its_aliases_back() -> Non
     engine.containers["id-api"]["NetworkSettings"]["Networks"]["old"] = endpoint(3)
     assert repair(engine) == []
     assert engine.containers["id-api"] == CONTAINERS[0]
+
+
+def test_a_container_that_has_restarted_meanwhile_gets_its_fixed_address_back_and_frees_another() -> None:
+    fixed = {"IPAMConfig": {"IPv4Address": f"{PREFIX}9"}}
+    before = [container("first", old=endpoint(2)), container("fixed", old=endpoint(9, **fixed))]
+    for number in (2, 9):
+        engine = LeftEngine(*before)
+        engine.containers["id-fixed"]["NetworkSettings"]["Networks"]["old"] = endpoint(number)
+        assert repair(engine, before) == []
+        assert list(engine.containers.values()) == before
+
+
+def test_a_container_is_connected_although_no_placeholder_starts() -> None:
+    engine = LeftEngine(*CONTAINERS)
+    engine.starts_placeholders = False
+    assert repair(engine) == [f"container api on h1 has the address {PREFIX}3 instead of {PREFIX}10 on old"]
+    assert len(engine.containers) == len(CONTAINERS)
+
+
+def test_a_container_that_waits_for_its_restart_is_not_renamed() -> None:
+    engine = LeftEngine(*CONTAINERS)
+    engine.containers["id-db"]["State"]["Restarting"] = True
+    assert repair(engine) == []
+    assert "id-db" not in engine.named
+
+
+def test_an_undo_pauses_a_paused_container_again_and_can_be_repeated() -> None:
+    engine = LeftEngine(container("idle"), container("busy"))
+    for each in engine.containers.values():
+        each["State"]["Running"] = False
+    machine: Any = SimpleNamespace(engine=engine, hostname="h1")
+    for _ in range(2):
+        assert standalone.start_again(machine, ["id-idle", "id-busy"], paused=["id-idle"]) == []
+        states = [(c["State"]["Running"], c["State"]["Paused"]) for c in engine.containers.values()]
+        assert states == [(True, True), (True, False)]
 
 
 def test_a_lost_address_is_named() -> None:
