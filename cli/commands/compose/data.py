@@ -8,7 +8,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask, newest_backup, operation
-from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show, wait_until_restarted
+from pyswarm.cli.deploy.project_data.restore import plan_restore, require_complete, run, show, wait_until_restarted
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.parsing.spellings import duration_type
 from pyswarm.cli.parsing.typed_command import project_noun, typed_group, typed_listing
@@ -76,4 +76,8 @@ def restore(client: Client, at: str | None, store: str, replaced: str, force: bo
     if not (force or plan.running_id or is_confirmed(client)):
         raise CliError("nothing was restored")
     run(client, plan, stay_stopped=False)
-    wait_until_restarted(client, project)
+    try:
+        wait_until_restarted(client, project)
+    finally:
+        # A missing volume may be the reason why a service does not start.
+        require_complete(plan)

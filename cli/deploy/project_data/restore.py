@@ -75,6 +75,10 @@ def plan_restore(
     if not parts and not running:
         warn(None, store_warnings)
         reasons = [f"{part['Volume']}: {_why_left_out(part)}" for part in left_out]
+        if answer.get("Store") and len(reasons) > 1:
+            # One of several commands may be that for an outdated backup, so the user has to see them all.
+            warn(None, list(map(escaped, reasons)))
+            reasons = [f"no volume gets a backup from the read-only store {answer['Store']}"]
         # The longest reason is the one that names a command, if any does.
         reason = max(reasons, key=len, default="it has no data")
         raise CliError(escaped(f"nothing of {project_noun()} {project} can be restored: {reason}"))
@@ -168,12 +172,24 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
 def follow_restore(client: Client, plan: RestorePlan, operation_id: str) -> None:
     """Waits for the operation that carries out the planned restore, and prints the way back."""
     time = follow(client, read_with_retries(lambda: operation(client, operation_id), note))["Result"]
-    if left_out := ", ".join(part["Volume"] for part in plan.left_out):
-        warn_last([escaped(f"the restore has left out {left_out}")])
+    if plan.left_out and not plan.store:
+        warn_last([_left_out_in_words(plan)])
     repeat_last(plan.store_warnings)
     # The replaced data of a host that is gone stays there, where no restore finds it.
     if plan.running_id or not all(part.get("NewHost") for part in plan.parts):
         show_replaced(plan.project, time)
+
+
+def _left_out_in_words(plan: RestorePlan) -> str:
+    return escaped(f"the restore has left out {', '.join(part['Volume'] for part in plan.left_out)}")
+
+
+def require_complete(plan: RestorePlan) -> None:
+    """Raises CliError if a restore from a read-only store has left out a volume or a backup. Such a volume has no
+    earlier state of the same data, and is usually empty.
+    """
+    if plan.store and plan.left_out:
+        raise CliError(f"{_left_out_in_words(plan)}, so the {project_noun()} has only a part of its data")
 
 
 def show_replaced(project: str, time: str) -> None:

@@ -224,5 +224,5 @@ def _why_none(request: ProjectRestoreRequest, store: str) -> str:
     if request.replaced:
         return "it has no replaced data of that time"
     if store:
-        return f"the store {store} has no backup for it"
+        return f"the store {store} has no intact backup for it"
     return "it has no backup from then" if request.backups or request.at is not None else "it has no backup"

@@ -4,9 +4,11 @@ which. Pure.
 1. A backup belongs to the volume with the same name, or to the volume of the same ``VOLUME`` of an image. If
    either swarm has such a volume on several hosts, the hostnames must be equal too.
 2. A restore takes all backups from one swarm, as data of two swarms does not fit together.
-3. Unless the user names a store, this swarm's own backups go first. But a new deployment is backed up within
-   minutes, while it is still empty. So the read-only store goes first for volumes that were made in the last day
-   and have never been restored. For older volumes that have never been restored, the user has to choose.
+3. A new deployment is backed up within minutes, while it is still empty. So if a project's services and volumes
+   were all made in the last day, the read-only store goes first, even if no volume can get one of its backups. If
+   no such store has a backup of the project, as under a wrong name, the restore is refused.
+4. Once the volumes have been restored, this swarm's own backups go first.
+5. In any other case, the user has to choose. The other swarm's old data never stands in for a missing backup.
 """
 
 from collections import defaultdict
@@ -26,7 +28,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.ownership import stacks_in
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
-from pyswarm.manager.volume_data.backupstores.choice import find_store
+from pyswarm.manager.volume_data.backupstores.choice import find_store, stores_of
 from pyswarm.manager.volume_data.projects import data
 from pyswarm.manager.volume_data.projects.predecessor_backups import is_mounted_by, short_id
 
@@ -58,27 +60,51 @@ def choose_store(
 
     Raises FailedPrecondition if the user has to choose, or has named a store that is not read-only.
     """
-    usable = [b for b in foreign.backups if b.is_good and (request.at is None or b.made_at <= request.at)]
+    in_time = [b for b in foreign.backups if request.at is None or b.made_at <= request.at]
+    usable = [backup for backup in in_time if backup.is_good]
     if request.store:
         if not find_store(view, request.store).is_read_only:
             raise FailedPrecondition(f"backup store {request.store} has this swarm's backups: leave out --from")
         return _match(view, project, request.store, usable)
     if request.backups or request.replaced or (has_own and request.at is not None):
         return None
-    matches = (_match(view, project, store, usable) for store in sorted({b.repository.store for b in usable}))
-    match = max((found for found in matches if found.backups or found.unmatched), key=_newest_at, default=None)
-    if match is None or not has_own:
-        return match
-    matched = [volume for volume in data.volumes_of(view, project) if volume.id in match.backups]
-    unrestored = [volume for volume in matched if volume.replacement is None]
-    if not unrestored:
+    volumes, for_own = data.volumes_of(view, project), f"{option('--at', '0s')} for this swarm's"
+    # A volume that has moved has a new record, so the services have to be new too.
+    created = [service.created_at for service in data.services_of(view, project)]
+    created += [volume.created_at for volume in volumes]
+    is_new = all(foreign.now - created_at <= NEW_FOR for created_at in created)
+    match = _newest_match(view, project, usable) or _newest_match(view, project, in_time)
+    if match is None:
+        is_restored = any(volume.replacement for volume in volumes)
+        if stores_of(view).read_only and is_new and has_own and not is_restored:
+            raise FailedPrecondition(
+                f"no backup of {project} was found in a read-only store, and this swarm's backups may be of empty "
+                f"volumes: check the name and 'pyswarm backup store ls', or add {for_own} backups"
+            )
         return None
-    if any(foreign.now - volume.created_at > NEW_FOR for volume in unrestored):
+    places = [_place(backup.spec) for backup in match.unmatched]
+    concerned = [volume for volume in volumes if volume.id in match.backups or _place(volume.spec) in places]
+    restored = [volume for volume in concerned if volume.replacement is not None]
+    if is_new and not (has_own and restored):
+        return match
+    if has_own and restored == concerned:
+        return None
+    for_store = f"{option('--from', match.store)} for those of the store"
+    if not has_own:
         raise FailedPrecondition(
-            f"both this swarm and the read-only store {match.store} have backups of {project}: add "
-            f"{option('--from', match.store)} for those of the store, or {option('--at', '0s')} for this swarm's"
+            f"this swarm has no usable backup of {project}, and only the read-only store {match.store} has "
+            f"some: add {for_store}"
         )
-    return match
+    raise FailedPrecondition(
+        f"both this swarm and the read-only store {match.store} have backups of {project}: add {for_store}, or "
+        f"{for_own}"
+    )
+
+
+def _newest_match(view: View, project: str, backups: Sequence[Backup]) -> StoreMatch | None:
+    """Returns what the store with the project's newest backup has for the project, or None if no store has one."""
+    matches = (_match(view, project, store, backups) for store in sorted({b.repository.store for b in backups}))
+    return max((found for found in matches if found.backups or found.unmatched), key=_newest_at, default=None)
 
 
 def _newest_at(match: StoreMatch) -> datetime:
@@ -118,12 +144,14 @@ def _match(view: View, project: str, store: str, backups: Sequence[Backup]) -> S
 
 def left_out(view: View, project: str, match: StoreMatch) -> Iterator[Part]:
     """Yields the entries for a restore's plan that name the backups which no volume gets, each with the command
-    that restores it.
+    that restores it. The newest backup comes first, and the commands name different volumes while there are any.
     """
     volumes = [volume for volume in data.volumes_of(view, project) if volume.id not in match.backups]
-    for backup in match.unmatched:
+    for backup in sorted(match.unmatched, key=lambda backup: backup.made_at, reverse=True):
         name = backup.spec.name
         if present := next((volume for volume in volumes if _place(volume.spec) == _place(backup.spec)), None):
+            volumes.remove(present)
+            volumes.append(present)
             target = on_host(view.nodes.ref_of(present.node_id), present.spec.name)
             why = "volumes of this name are on several hosts"
             command = quoted_command("pyswarm volume restore --replace", short_id(backup), target)
@@ -131,4 +159,5 @@ def left_out(view: View, project: str, match: StoreMatch) -> Iterator[Part]:
             why = "this swarm has no such volume with data"
             target = on_host("NODE", name) if is_path(name) else name
             command = quoted_command("pyswarm volume restore", short_id(backup), target)
-        yield Part(volume=on_host(backup.spec.hostname, name), reason=f"{why}, and {command} restores its backup")
+        reason = f"{why}, and {command} restores its backup of {backup.made_at:%Y-%m-%d %H:%M:%S %Z}"
+        yield Part(volume=on_host(backup.spec.hostname, name), reason=reason)

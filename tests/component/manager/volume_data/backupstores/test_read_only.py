@@ -11,6 +11,8 @@ from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.managers import eventually
 from support.s3_server import ACCESS_KEY, SECRET_KEY, S3Server, s3_server
 
+from pyswarm.cli.commands.compose import data
+from pyswarm.cli.deploy.project_data import restore
 from pyswarm.common.backupstores.keys import new_recovery_key, repository_password, swarm_id
 from pyswarm.common.backupstores.record_files import encode_record, record_name
 from pyswarm.common.backupstores.requests import StoreRequest, execute
@@ -116,3 +118,20 @@ async def test_a_wrong_key_or_bucket_is_named_and_so_is_the_option(other: OtherS
     assert "holds the backups of another swarm" in shared
     assert "--read-only --recovery-key-file FILE" in shared
     assert "another swarm" not in await other.run(other.add)
+
+
+async def test_a_restore_that_leaves_a_volume_empty_fails(
+    other: OtherSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    left_out = [{"Volume": f"h1/{name}", "Reason": f"{name} has no backup"} for name in ("db", "logs")]
+    parts = [{"Volume": "h1/uploads", "BackupID": "first", "At": "2026-01-01T00:00:00Z"}]
+    started: list[restore.RestorePlan] = []
+    monkeypatch.setattr(restore, "ask", lambda *_, **__: {"Parts": parts, "LeftOut": left_out, "Store": "old"})
+    monkeypatch.setattr(data, "run", lambda _client, plan, **_: started.append(plan))
+    line = "compose -p shop restore --force"
+    assert "the restore has left out h1/db, h1/logs" in await other.run(line, code=1)
+    assert len(started) == 1
+
+    parts.clear()
+    refusal = await other.run(line, code=1)
+    assert all(part["Reason"] in refusal for part in left_out)

@@ -19,7 +19,7 @@ from pyswarm.manager.volume_data.backups.restoring.foreign import with_own_servi
 from pyswarm.manager.volume_data.projects import choice
 from pyswarm.manager.volume_data.projects.foreign_backups import ForeignBackups
 
-DB = loss_world.service("db", "data", "uploads")
+DB = replace(loss_world.service("db", "data", "uploads"), created_at=ago(120))
 STORES = BackupStores(read_only=(BackupStore(name="old", recovery_key="key"),))
 EMPTY = loss_world.backup("data", age_s=60)
 
@@ -70,11 +70,56 @@ def test_the_user_chooses_for_a_project_with_a_history_of_its_own() -> None:
     assert chosen(objects, [foreign("unrelated", "other")]) == {"h1/data": EMPTY.id}
 
 
+def test_a_volume_that_has_moved_does_not_make_an_old_project_new() -> None:
+    old = replace(DB, created_at=ago(2 * DAY_S))
+    view = view_of(Cluster(id="c", backup_stores=STORES), old, volume(), EMPTY)
+    with pytest.raises(FailedPrecondition, match="add --from old"):
+        choice.choose(view, "shop", ProjectRestoreRequest(), ForeignBackups([foreign("theirs")], NOW))
+
+
+def test_the_other_swarms_data_does_not_stand_in_for_backups_that_are_out_of_reach() -> None:
+    restored = replace(volume(age_s=30 * DAY_S), replacement=Replacement(at=ago(29 * DAY_S), backup_id="theirs"))
+    unreachable = replace(EMPTY, repository=replace(EMPTY.repository, node_id="removed"))
+    with pytest.raises(FailedPrecondition, match=r"no usable backup of shop.*add --from old"):
+        plan([restored, unreachable], [foreign("theirs", age_s=30 * DAY_S)])
+
+
+def test_the_user_chooses_if_only_some_volumes_have_been_restored() -> None:
+    restored = replace(volume(), replacement=Replacement(at=ago(90), backup_id="theirs"))
+    with pytest.raises(FailedPrecondition, match="add --from old"):
+        plan([restored, volume("uploads"), EMPTY], [foreign("theirs"), foreign("more", "uploads")])
+
+
+@pytest.mark.parametrize(
+    "backups",
+    [
+        [foreign("of-a", on="a"), foreign("of-b", on="b")],
+        [replace(foreign("damaged"), state=BackupState.DAMAGED)],
+    ],
+    ids=["ambiguous", "damaged"],
+)
+def test_a_new_deployment_does_not_fall_back_to_its_empty_backup(backups: list[Backup]) -> None:
+    found = plan([volume(), EMPTY], backups)
+    assert (found.store, found.parts) == ("old", ())
+
+
+def test_a_new_deployment_that_no_store_knows_gets_its_own_backup_only_on_request() -> None:
+    with pytest.raises(FailedPrecondition, match=r"no backup of shop was found in a read-only store.*--at 0s"):
+        plan([volume(), EMPTY], [])
+    assert chosen([volume(), EMPTY], [], at=NOW) == {"h1/data": EMPTY.id}
+
+
+def test_the_commands_for_the_backups_of_several_hosts_name_different_volumes() -> None:
+    found = plan([volume(), volume(on="h2")], [foreign("of-a", on="a"), foreign("of-b", on="b", age_s=60)])
+    commands = [part.reason.split("'")[1] for part in found.left_out if "'" in part.reason]
+    assert commands == [f"pyswarm volume restore --replace {pair}" for pair in ("of-b h1/data", "of-a h2/data")]
+
+
 def test_the_data_of_two_swarms_is_never_mixed() -> None:
     found = plan([volume(), volume("uploads"), loss_world.backup("uploads", age_s=60)], [foreign("theirs")])
     assert [(part.volume, part.backup_id) for part in found.parts] == [("h1/data", "theirs")]
     assert [(part.volume, part.reason) for part in found.left_out] == [
-        ("h1/uploads", "the store old has no backup for it")
+        ("h1/uploads", "the store old has no intact backup for it")
     ]
 
 
