@@ -185,9 +185,10 @@ def check_each_call(scenario: Scenario, fate: Fate, is_chosen: Callable[[Any], b
             assert result_of(world) == expected, said
 
 
-def _unless_quick(*quick: Scenario) -> list[Any]:
-    """Returns all scenarios, of which the others are long. Each call costs a simulated swarm."""
-    return [pytest.param(scenario, marks=() if scenario in quick else pytest.mark.long) for scenario in SCENARIOS]
+def _unless_quick(*quick: Scenario, without: Scenario | None = None) -> list[Any]:
+    """Returns the scenarios, of which all but ``quick`` are long. Each call costs a simulated swarm."""
+    chosen = [scenario for scenario in SCENARIOS if scenario is not without]
+    return [pytest.param(scenario, marks=() if scenario in quick else pytest.mark.long) for scenario in chosen]
 
 
 @pytest.mark.parametrize("scenario", _unless_quick(second_stack_deploy, restore))
@@ -200,7 +201,8 @@ def test_a_change_that_was_lost_is_made(scenario: Scenario) -> None:
     check_each_call(scenario, Fate.LOST, lambda call: call.effect is not Effect.READ)
 
 
-@pytest.mark.parametrize("scenario", _unless_quick(second_stack_deploy))
+# All calls of a rollback with data are idempotent, so the client does not look before it repeats them.
+@pytest.mark.parametrize("scenario", _unless_quick(second_stack_deploy, without=rollback))
 def test_a_change_that_is_stored_after_the_client_has_looked_is_made_once(scenario: Scenario) -> None:
     check_each_call(scenario, Fate.STORED_LATE, lambda call: call.effect is Effect.WRITE)
 
