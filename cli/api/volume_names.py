@@ -20,7 +20,7 @@ def display_name(volume: Volume, project: str = "") -> str:
 
 def host_ref(volume: Volume) -> str:
     """Returns a listed volume's node as commands name it: by its hostname, or its ID if it shares the hostname."""
-    return str(volume["Pyswarm"].get("NodeRef") or volume["Pyswarm"]["Hostname"])
+    return volume["Pyswarm"].get("NodeRef") or volume["Pyswarm"]["Hostname"]
 
 
 def volume_ref(volume: Volume) -> str:

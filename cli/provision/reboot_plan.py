@@ -131,7 +131,7 @@ def standby_of(volume: Volume) -> str:
     """
     standby = volume["Pyswarm"].get("Standby", {})
     is_complete = standby["State"] == "current" if standby.get("State") else standby.get("Age") is not None
-    return str(standby.get("NodeRef") or standby.get("Hostname", "")) if is_complete else ""
+    return (standby.get("NodeRef") or standby.get("Hostname", "")) if is_complete else ""
 
 
 def should_move(volume: Volume) -> bool:

@@ -474,6 +474,8 @@ class Volume(TypedDict, total=False):
 class VolumeExtras(TypedDict, total=False):
     NodeID: str
     Hostname: str
+    NodeRef: str
+    UID: str
     UsedBy: list[str]
     Claims: list[VolumeClaim]
     LastBackupAt: str
@@ -542,6 +544,7 @@ class VolumeClaim(TypedDict, total=False):
 class StandbyStatus(TypedDict, total=False):
     IsWanted: bool
     Hostname: str
+    NodeRef: str
     Age: int
     Epoch: int
     Warnings: list[str]
