@@ -24,7 +24,7 @@ from pyswarm.cli.shared.messages import add_advice, warn_last
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.specs.digests import ImageResolver, unless_spread
 from pyswarm.cli.tasks.progress.convergence import wait_converged
-from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.command_lines import command_line, option, quoted_command
 
 #: The order of creations and updates, which services follow. Removals have the reverse order. Stores come first,
 #: as only adding a store tests whether its bucket can be written.
@@ -57,6 +57,7 @@ def apply_changes(client: Client, state: SwarmState, changes: list[Change]) -> N
         )
     )
     updated_ids = _put_services(client, {change.name: change for change in services if change.wanted})
+    _warn_of_data_in_backups(client, [change for change in services if change.present is None])
     removals = [change for change in reversed(others) if change.wanted is None]
     if any(change.section in state.objects for change in removals):
         # A network, secret or config is in use until the update that drops it is complete.
@@ -65,6 +66,19 @@ def apply_changes(client: Client, state: SwarmState, changes: list[Change]) -> N
     for change in removals:
         with _step(change):
             client.delete(_path(change))
+
+
+def _warn_of_data_in_backups(client: Client, creations: list[Change]) -> None:
+    """Warns of each volume of the new services whose backups in a read-only store have yet to be restored."""
+    mounts = [mount for change in creations for mount in (change.wanted or {}).get("Mounts", ())]
+    if not mounts:
+        return
+    foreign = {store["Name"] for store in client.listed("pyswarm/backup-stores") if store.get("ReadOnly")}
+    saved = {backup["Volume"] for backup in client.listed("pyswarm/backups") if backup["Store"] in foreign}
+    for name in sorted(saved.intersection(mount.get("Source") for mount in mounts)):
+        listing = quoted_command("pyswarm backup ls", name)
+        restore = quoted_command("pyswarm volume restore --replace", "BACKUP", name)
+        warn_last([f"the other swarm's data of {name} is not restored: choose from {listing}, and run {restore}"])
 
 
 @contextmanager

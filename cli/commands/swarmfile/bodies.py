@@ -79,6 +79,10 @@ def service_bodies(wanted: dict[str, Entry], state: SwarmState) -> list[ServiceS
         if present := state.objects["services"].get(spec["Name"]):
             template, old = spec["TaskTemplate"], present["Spec"]["TaskTemplate"]
             template["ForceUpdate"] = old["ForceUpdate"]
+            # The file sorts the variables, and another order alone would replace the tasks.
+            variables = old["ContainerSpec"].get("Env", [])
+            if set(variables) == set(template["ContainerSpec"]["Env"]):
+                template["ContainerSpec"]["Env"] = variables
             if template["ContainerSpec"]["Image"] == old["ContainerSpec"]["Image"]:
                 template.setdefault("Placement", {})["Platforms"] = old["Placement"].get("Platforms", [])
     return in_order(specs, state.objects["services"])

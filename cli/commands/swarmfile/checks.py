@@ -6,6 +6,7 @@ module applies the managers' own rules. What it imports must need only the libra
 
 import json
 from collections.abc import Iterator
+from copy import deepcopy
 from graphlib import CycleError
 
 import msgspec
@@ -54,6 +55,11 @@ class SwarmChecks:
             except (InvalidArgument, PermissionDenied) as exc:
                 yield self._file.error(str(exc), section, name)
         yield from self._broken_references()
+        caller = self._client.get("/pyswarm/whoami")["Name"]
+        is_removed = any((change.section, change.name) == ("users", caller) for change in self._removed)
+        if is_removed or self._wanted.get(("users", caller), {}).get("role", "admin") != "admin":
+            advice = "keep that user as an admin, or run the command as another admin"
+            yield self._file.error(f"this would lock you out, as you are {caller}: {advice}", "users", caller)
 
     def _check(self, section: str, name: str, wanted: Entry) -> None:
         if section == "settings":
@@ -112,7 +118,7 @@ class SwarmChecks:
             elif section == "networks" and name not in self._state.objects[section]:
                 parts.append(StackPart("network", name, bodies.network_body(name, wanted)))
             elif section == "services":
-                services[name] = wanted
+                services[name] = self._without_new_stores(wanted)
             elif section in ("registries", "backup_stores"):
                 try:
                     self._try_credentials(section, name, wanted)
@@ -133,6 +139,16 @@ class SwarmChecks:
         removed = [change.name for change in self._removed if change.section == "services"]
         if parts and (refused := first_refused(self._client, parts, removed, keeps_containers=True)):
             yield self._file.error(refused.reason, f"{refused.kind}s", refused.name)
+
+    def _without_new_stores(self, service: Entry) -> Entry:
+        """Returns a service without each ``backup-to`` that names a writable store which the leader lacks yet."""
+        service = deepcopy(service)
+        for mount in service.get("Mounts", ()):
+            options = mount.get("VolumeOptions", {}).get("DriverConfig", {}).get("Options", {})
+            store = self._wanted.get(("backup_stores", options.get("backup-to", "")))
+            if store is not None and not store["read_only"]:
+                del options["backup-to"]
+        return service
 
     def _try_credentials(self, section: str, name: str, wanted: Entry) -> None:
         """Raises DaemonError if a registry or a bucket refuses the file's credentials."""

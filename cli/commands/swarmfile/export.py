@@ -9,9 +9,11 @@ import re
 from contextlib import suppress
 from typing import Any
 
+from pyswarm.cli.commands.swarmfile.credentials import FREE_FORM_KEYS, may_be_secret
 from pyswarm.cli.commands.swarmfile.state import DEFAULTS
-from pyswarm.cli.commands.swarmfile.values import FREE_FORM_KEYS, STORED, Amount, Entry, Sections, may_be_secret
+from pyswarm.cli.commands.swarmfile.values import STORED, Amount, Entry, Sections
 from pyswarm.cli.composefile.stack.dump import BlockText, as_yaml
+from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS
 
 _HEAD = """\
 # The swarm apart from its stacks and projects, for 'pyswarm swarm diff' and 'pyswarm swarm apply'.
@@ -19,7 +21,9 @@ _HEAD = """\
 """
 #: The first word of a section's variables, where that is not the section's name without its last letter.
 _PREFIXES = {"backup_stores": "store", "notifications": "notify", "registries": "registry"}
-_OPTION = re.compile("--?[a-zA-Z][a-zA-Z_.-]*")
+#: An option without a value. In ``-pword``, the word is a password.
+_OPTION = re.compile("(?!-p.)--?[a-zA-Z][a-zA-Z_.-]*")
+_WORD = re.compile("(?!-p.)[a-zA-Z_.-]+")
 _SECRET_FILE = re.compile(r"/run/secrets/[\w.-]+")
 
 
@@ -54,15 +58,15 @@ class _Writer:
         return written
 
     def _value(self, value: Any, owner: tuple[str, str], path: tuple[str, ...], context: str) -> Any:
-        """Returns the value at ``path`` in the object ``owner``. ``context`` is the key or the option before the
-        value, which may say that the value is a credential.
+        """Returns the value at ``path`` in the object ``owner``. ``context`` is the key or the word before the
+        value with its separator, which may say that the value is a credential.
         """
         if isinstance(value, dict):
             keys = sorted(value) if path[-1].islower() or path[-1] in (*FREE_FORM_KEYS, "Env") else value
-            return {key: self._value(value[key], owner, (*path, key), key) for key in keys}
+            return {key: self._value(value[key], owner, (*path, key), f"{key}=") for key in keys}
         if isinstance(value, list):
-            options = ["", *(item if _OPTION.fullmatch(str(item)) else "" for item in value)]
-            return [self._value(item, owner, (*path, str(at + 1)), options[at]) for at, item in enumerate(value)]
+            words = ["", *(f"{item} " if _WORD.fullmatch(str(item)) else "" for item in value)]
+            return [self._value(item, owner, (*path, str(at + 1)), words[at]) for at, item in enumerate(value)]
         if value is STORED or (isinstance(value, str) and value and _is_private(path, context, value)):
             return self._reference(*owner, *(path[1:] if path[0] == "Env" else path))
         if isinstance(value, Amount):
@@ -80,10 +84,11 @@ class _Writer:
 def _is_private(path: tuple[str, ...], context: str, text: str) -> bool:
     if path[0] == "Env":
         return True
-    # The values of pyswarm's own labels only name secrets.
-    if FREE_FORM_KEYS.isdisjoint(path) or context.startswith("pyswarm.") or _SECRET_FILE.fullmatch(text):
+    is_name_of_secret = path[-1] in DOMAIN_SECRET_LABELS or _SECRET_FILE.fullmatch(text)
+    if FREE_FORM_KEYS.isdisjoint(path) or is_name_of_secret:
         return False
-    return may_be_secret(context) or (may_be_secret(text) and not _OPTION.fullmatch(text))
+    # An option's name is no credential, unless it is itself the value of an option such as --password.
+    return may_be_secret(context) if _OPTION.fullmatch(text) else may_be_secret(context + text)
 
 
 def _public_text(content: object) -> str | None:

@@ -1,7 +1,7 @@
 """Reads a swarm file, with the variables and files that it refers to."""
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -79,10 +79,14 @@ _OWN_NAMES: dict[str, Callable[[str], str]] = {"zones": parse_name, "registries"
 
 
 class SwarmFile(NamedTuple):
-    """A loaded swarm file: the ``sections`` that it has, and its parsed YAML, which knows the lines."""
+    """A loaded swarm file: the ``sections`` that it has, and its parsed YAML, which knows the lines.
+
+    ``variable_paths`` are the dotted paths of the values that have a variable. A list counts as one value.
+    """
 
     sections: Sections
     top: Value
+    variable_paths: frozenset[str]
 
     def error(self, message: str, *keys: str) -> ComposeError:
         """Returns an error at the line of the value under ``keys``. Empty keys are skipped."""
@@ -105,6 +109,17 @@ def _not_set(variable: str) -> str:
     return f"the variable {variable} is not set"
 
 
+def _variable_paths(value: Value, keys: tuple[str, ...]) -> Iterator[str]:
+    if isinstance(value.data, dict):
+        for key, item in value.items():
+            yield from _variable_paths(item, (*keys, key))
+    elif isinstance(value.data, list):
+        if any(any(_variable_paths(item, keys)) for item in value.data):
+            yield ".".join(keys)
+    elif isinstance(value.data, str) and "$" in value.data.replace("$$", ""):
+        yield ".".join(keys)
+
+
 def load(path: str) -> SwarmFile:
     """Reads a swarm file, or standard input for ``-``. Its variables come from the environment and from the
     ``.env`` beside it, and its paths start at its directory. Raises CliError.
@@ -119,7 +134,8 @@ def load(path: str) -> SwarmFile:
         raise ComposeError(others[0], "", "a swarm file has only one YAML document")
     environment, _ = with_env_files(os.environ, dotenv_in(folder), budget)
     given = _FILE.read(_Interpolation(environment, budget).apply(top), "", FormatVersion(3, 0))
-    file = SwarmFile({section: {} for section in SECTIONS if section in given}, top)
+    sections: Sections = {section: {} for section in SECTIONS if section in given}
+    file = SwarmFile(sections, top, frozenset(_variable_paths(top, ())))
     references = _References(file, folder, environment)
     for section, objects in file.sections.items():
         for name, found in ({"": given[section]} if section == "settings" else given[section]).items():

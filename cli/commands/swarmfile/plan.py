@@ -13,11 +13,12 @@ import shlex
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from pyswarm.cli.commands.swarmfile.credentials import FREE_FORM_KEYS, may_be_secret
 from pyswarm.cli.commands.swarmfile.load import CREDENTIALS, SwarmFile
 from pyswarm.cli.commands.swarmfile.services import check_numbers, service_spec
 from pyswarm.cli.commands.swarmfile.settings import FIXED_SETTINGS
 from pyswarm.cli.commands.swarmfile.state import DEFAULTS, GRANTS, SwarmState
-from pyswarm.cli.commands.swarmfile.values import FREE_FORM_KEYS, STORED, Entry, Missing, may_be_secret
+from pyswarm.cli.commands.swarmfile.values import STORED, Entry, Missing
 from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_line, differences
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url
@@ -140,12 +141,13 @@ class SwarmPlanner(NamedTuple):
         if present is None:
             plan.changes.append(change)
             return
-        change = change._replace(differences=_differences(section, present, wanted))
+        found = _differences(section, present, wanted)
+        change = change._replace(differences=tuple(self._without_secrets(change, item) for item in found))
         if section in ("secrets", "configs"):
             is_new = name in self.new_secrets if section == "secrets" else wanted["content"] != present["content"]
             change = change._replace(has_new_content=is_new)
         if section == "settings":
-            pruned = {**DEFAULTS[section], **{key: wanted[key] for key in given}}
+            pruned = {**DEFAULTS[section], **{key: pruned[key] for key in given}}
         if beyond := _differences(section, wanted, pruned):
             plan.unmentioned.append(f"{change.title} ({', '.join(difference.path for difference in beyond)})")
         if change.differences or change.has_new_content:
@@ -153,6 +155,23 @@ class SwarmPlanner(NamedTuple):
             plan.problems.extend(self._obstacles(change, given))
         elif any(wanted[key] is not STORED for key in CREDENTIALS.get(section, ())):
             plan.uncompared.append(change.title)
+
+    def _without_secrets(self, change: Change, difference: Difference) -> Difference:
+        """Hides the values of a variable, of a free-form text that has a variable in the file, and of any text
+        that may hold a credential.
+        """
+        path, present, wanted = difference
+        if path in ("secret", "secrets") or path.startswith("Secrets."):
+            return difference
+        place = ".".join(filter(None, (change.section, change.name, path)))
+        has_variable = any(f"{place}.".startswith(f"{found}.") for found in self.file.variable_paths)
+        if (
+            path.startswith("Env.")
+            or (has_variable and not FREE_FORM_KEYS.isdisjoint(path.split(".")))
+            or any(may_be_secret(f"{path}={text}") or may_be_secret(text) for text in (present, wanted) if text)
+        ):
+            return Difference(path, present and _HIDDEN, wanted and _HIDDEN)
+        return difference
 
     def _require_creatable(self, section: str, name: str) -> None:
         if section == "nodes":
@@ -168,7 +187,8 @@ class SwarmPlanner(NamedTuple):
             wanted = {**defaults, **given}
         elif section == "settings":
             has_new_driver = given.get("log_driver", present["log_driver"]) != present["log_driver"]
-            wanted = {**present, **({"log_opt": {}} if has_new_driver else {}), **given}
+            kept = {**present, **({"log_opt": {}} if has_new_driver else {})}
+            wanted = {**kept, **given} if prune else _merged(kept, given)
         elif prune and section != "networks":
             kept = {key: value for key, value in present.items() if key in (*_NEVER_PRUNED, *_UNSHOWN)}
             wanted = {**defaults, **kept, **given}
@@ -178,7 +198,7 @@ class SwarmPlanner(NamedTuple):
             wanted["allow_on"] = {
                 key: nodes
                 for key, nodes in wanted["allow_on"].items()
-                if "allow_on" in given or key in wanted["allow"]
+                if key in given.get("allow_on", ()) or key in wanted["allow"]
             }
             wanted["allow"] = sorted({*wanted["allow"], *wanted["allow_on"]})
         elif section == "networks":
@@ -241,27 +261,15 @@ def _merged(present: Any, given: Any) -> Any:
     return {**present, **{key: _merged(present.get(key), value) for key, value in given.items()}}
 
 
-def _differences(section: str, present: Entry, wanted: Entry) -> tuple[Difference, ...]:
-    """Returns the differences between two forms of an object, without any value that may be secret."""
+def _differences(section: str, present: Entry, wanted: Entry) -> list[Difference]:
+    """Returns the differences between two forms of an object, apart from its content and credentials."""
     if section == "services":
-        found = differences(service_spec("", present), service_spec("", wanted), {})
-    else:
-        unshown = (*_UNSHOWN, *CREDENTIALS.get(section, ()))
-        old, new = (
-            {path: text for path, text in _texts("", side) if path not in unshown} for side in (present, wanted)
-        )
-        found = [
-            Difference(path, old.get(path), new.get(path)) for path in old | new if old.get(path) != new.get(path)
-        ]
-    return tuple(map(_without_secrets, found))
-
-
-def _without_secrets(difference: Difference) -> Difference:
-    path, present, wanted = difference
-    is_name = path in ("secret", "secrets") or path.startswith("Secrets.")
-    if path.startswith("Env.") or (not is_name and may_be_secret(f"{path} {present} {wanted}")):
-        return Difference(path, present and _HIDDEN, wanted and _HIDDEN)
-    return difference
+        return differences(service_spec("", present), service_spec("", wanted), {})
+    unshown = (*_UNSHOWN, *CREDENTIALS.get(section, ()))
+    old, new = (
+        {path: text for path, text in _texts("", side) if path not in unshown} for side in (present, wanted)
+    )
+    return [Difference(path, old.get(path), new.get(path)) for path in old | new if old.get(path) != new.get(path)]
 
 
 def _texts(path: str, value: Any) -> Iterator[tuple[str, str]]:

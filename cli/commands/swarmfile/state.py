@@ -46,7 +46,6 @@ DEFAULTS: dict[str, Entry] = {
     "zones": {"server": ""},
     "services": {"Mode": "replicated"},
 }
-_PROJECT_LABELS = (labels.STACK_LABEL, labels.MOVED_IN_LABEL, labels.ONE_OFF_LABEL)
 _VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 
@@ -80,7 +79,7 @@ def read_state(client: Client) -> SwarmState:
 
     def plain(section: str) -> list[tuple[str, Any]]:
         found = objects[section].items()
-        return [(name, obj) for name, obj in found if not _is_of_project(obj) and not obj.get("Ingress")]
+        return [(name, obj) for name, obj in found if not _is_of_project(section, obj) and not obj.get("Ingress")]
 
     state.sections.update(
         settings={"": settings_of(swarm)},
@@ -106,9 +105,12 @@ def read_state(client: Client) -> SwarmState:
     return state
 
 
-def _is_of_project(obj: Any) -> bool:
-    given = obj.get("Spec", obj).get("Labels") or {}
-    return "Description" not in obj and any(label in given for label in _PROJECT_LABELS)
+def _is_of_project(section: str, obj: Any) -> bool:
+    marks = {labels.STACK_LABEL, labels.ONE_OFF_LABEL}
+    # A network with this label has replaced an external bridge, and so belongs to no project.
+    if section != "networks":
+        marks.add(labels.MOVED_IN_LABEL)
+    return section != "nodes" and not marks.isdisjoint(obj.get("Spec", obj).get("Labels") or {})
 
 
 def _without(mapping: Mapping[str, str], *keys: str) -> dict[str, str]:
@@ -128,7 +130,7 @@ def _network(network: Network) -> Entry:
         "driver_opts": _without(options, _VXLAN_OPTION, *ISOLATION_OPTIONS),
         "isolate": "off" if mode is None else mode.value,
         "shared": list(asked_shared(options) or ()),
-        "labels": network["Labels"],
+        "labels": _without(network["Labels"], labels.MOVED_IN_LABEL),
     }
 
 

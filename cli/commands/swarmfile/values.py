@@ -20,19 +20,6 @@ Sections = dict[str, dict[str, Entry]]
 
 #: The tag of a YAML value whose variables are not set. Its data says which variables these are.
 UNSET_TAG = "unset"
-#: The keys whose texts are free-form, so that users may keep credentials in them.
-FREE_FORM_KEYS = frozenset(
-    {"Command", "Args", "Test", "Labels", "ContainerLabels", "Options", "DriverOpts"}
-    | {"labels", "log_opt", "driver_opts", "server", "acme_directory"}
-)
-_CREDENTIAL = re.compile(
-    r"://[^\s/]{0,999}@|://\S{0,999}(?:\?|/(?=[a-z_-]{0,99}[0-9])[\w-]{20})"
-    r"|passw|passphrase|(?<![a-z])pass\b(?<!proxy_pass)(?<!gi_pass)|requirepass|masterauth|secret|(?<!server_)token"
-    r"|credential|basicauth|authorization|(?:api|access|private|encryption).?key|[_-]key\"?[=:]|\bpwd\b"
-    r"|\$(?:2[aby]|apr1|[56]|argon2[a-z]{1,2})\$",
-    re.IGNORECASE,
-)
-_SECRET_PATH = re.compile(r"/run/secrets/[\w.-]*")
 
 
 @dataclass(frozen=True)
@@ -76,13 +63,6 @@ class Bytes(Amount):
 class FileMode(Amount):
     def __str__(self) -> str:
         return f"0{self:o}"
-
-
-def may_be_secret(text: str) -> bool:
-    """Returns whether a text names a credential, has a password's hash, or has a URL with a password, a query or
-    a long token.
-    """
-    return _CREDENTIAL.search(_SECRET_PATH.sub("", text)) is not None
 
 
 class OrMissing:

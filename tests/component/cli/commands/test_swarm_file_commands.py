@@ -8,6 +8,7 @@ from unittest import mock
 
 import pytest
 import yaml
+from msgspec.structs import replace
 from support.bind import ZONE
 from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.dns_providers import TOKEN, Cloudflare, serving
@@ -17,7 +18,10 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import NoDaemon
 from pyswarm.common.backupstores.keys import new_recovery_key, swarm_id
 from pyswarm.common.backupstores.swarm_backups import SWARMS_DIRECTORY
+from pyswarm.common.docker.labels import MOVED_IN_LABEL
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types.backup import Backup, BackupSpec, ForeignBackup, Snapshot
+from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.context import ControlContext
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
@@ -144,6 +148,14 @@ async def test_another_swarms_bucket_is_added_read_only(
 ) -> None:
     monkeypatch.setenv("STORE_OFFSITE_CREDENTIALS", f"{ACCESS_KEY}:{SECRET_KEY}")
     with s3_server(tmp_path / "s3") as s3:
+        options = {"DriverConfig": {"Options": {"backup-to": "offsite"}}}
+        write(
+            backup_stores={"offsite": {"url": s3.url, "credentials": "$STORE_OFFSITE_CREDENTIALS"}},
+            services={
+                "db": {"Image": "db:1", "Mounts": [{"Source": "data", "Target": "/d", "VolumeOptions": options}]}
+            },
+        )
+        assert await run(swarm, "swarm diff swarm.yml") == "+ backup store offsite\n+ service db\n"
         write(backup_stores={"offsite": {"url": s3.url, "credentials": "$STORE_OFFSITE_CREDENTIALS"}})
         assert (await run(swarm, "swarm apply -f swarm.yml")).startswith("+ backup store offsite\n")
         assert not swarm.store.view.secrets
@@ -163,6 +175,16 @@ async def test_another_swarms_bucket_is_added_read_only(
             assert "+ backup store offsite: read-only" in await run(second, "swarm apply -f swarm.yml")
             assert UNCHANGED in await run(second, "swarm diff --prune --exit-code swarm.yml")
             assert (await run(second, "swarm export")).replace("    read_only: true\n", "") == text
+
+            backup = Backup(
+                "b", Snapshot("a" * 64), spec=BackupSpec(name="data"), repository=Repository("offsite")
+            )
+            foreign = ForeignBackup(id="offsite/b", backup=replace(backup, is_foreign=True))
+            await second.store.update(lambda tx: tx.create(foreign))
+            write(services={"db": {"Image": "db:1", "Mounts": [{"Source": "data", "Target": "/data"}]}})
+            assert "'pyswarm volume restore --replace BACKUP data'" in await run(
+                second, "swarm apply -f swarm.yml"
+            )
 
 
 async def test_values_that_the_swarm_has_need_not_be_given(swarm: ComposeSwarm) -> None:
@@ -229,6 +251,56 @@ async def test_only_pruning_removes_and_only_in_the_files_sections(swarm: Compos
 
     write(networks={})
     assert "which the service app_db uses" in await run(swarm, "swarm apply -f --prune swarm.yml", code=1)
+
+
+async def test_a_diff_hides_free_form_texts_from_variables(swarm: ComposeSwarm) -> None:
+    await run(swarm, "service create -d --name web -l a=1 -l b=1 web:1 serve hunter2")
+    Path(".env").write_text("WORD=swordfish\nTAG=2\n")
+    service = {"Image": "web:$TAG", "Args": ["serve", "$WORD"], "Labels": {"a": "$WORD", "b": "$$2"}}
+    write(services={"web": service})
+    assert (await run(swarm, "swarm diff swarm.yml")).splitlines()[-4:] == [
+        "    ~ Labels.a: (hidden) -> (hidden)",
+        "    ~ Labels.b: 1 -> $2",
+        "    ~ Args: (hidden) -> (hidden)",
+        "    ~ Image: web:1 -> web:2",
+    ]
+
+
+async def test_scaling_with_prune_keeps_the_tasks(swarm: ComposeSwarm) -> None:
+    await run(swarm, "service create -d --name web -e Z=1 -e A=2 web:1")
+    template = swarm.store.view.services.find("web").spec.task_template
+    Path("swarm.yml").write_text((await run(swarm, "swarm export")).replace("Replicas: 1", "Replicas: 2"))
+    assert "Replicas: 1 -> 2" in await run(swarm, "swarm apply -f --prune swarm.yml")
+    assert swarm.store.view.services.find("web").spec.task_template == template
+
+
+async def test_a_setting_keeps_the_keys_that_the_file_lacks(swarm: ComposeSwarm) -> None:
+    await run(swarm, "swarm update --allow-on device:node.labels.gpu==1 --log-driver local --log-opt max-size=1m")
+    write(settings={"allow_on": {"privileged": ["node.role==worker"]}, "log_opt": {"max-file": "2"}})
+    assert "allow_on.device" in await run(swarm, "swarm apply -f swarm.yml")
+    settings = yaml.safe_load(await run(swarm, "swarm export"))["settings"]
+    assert settings["allow_on"] == {"device": ["node.labels.gpu==1"], "privileged": ["node.role==worker"]}
+    assert settings["log_opt"] == {"max-file": "2", "max-size": "1m"}
+    await run(swarm, "swarm apply -f --prune swarm.yml")
+    assert yaml.safe_load(await run(swarm, "swarm export"))["settings"]["log_opt"] == {"max-file": "2"}
+
+
+async def test_an_external_network_that_a_move_has_made_is_exported(swarm: ComposeSwarm) -> None:
+    await run(swarm, f"network create -d overlay --label {MOVED_IN_LABEL}=app proxy")
+    Path("swarm.yml").write_text(text := await run(swarm, "swarm export"))
+    assert sorted(yaml.safe_load(text)["networks"]["proxy"]) == ["gateway", "subnet"]
+    assert await run(swarm, "swarm diff --prune swarm.yml") == f"{UNCHANGED}\n"
+
+
+async def test_an_admin_is_not_locked_out(swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DOCKER_CERT_PATH", str(await swarm.api.new_user("ann", "admin")))
+    monkeypatch.setenv("DOCKER_TLS_VERIFY", "1")
+    before = stored(swarm)
+    for users in ({}, {"ann": {"role": "viewer"}}):
+        write(users=users)
+        command = f"-H tcp://127.0.0.1:{swarm.api.port} swarm apply -f --prune swarm.yml"
+        assert "would lock you out, as you are ann" in await run(swarm, command, code=1)
+        assert stored(swarm) == before
 
 
 REFUSED: list[tuple[dict[str, Any], str]] = [

@@ -9,10 +9,11 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec import inspect
 
+from pyswarm.cli.commands.swarmfile.credentials import may_be_secret
 from pyswarm.cli.commands.swarmfile.export import export_text
 from pyswarm.cli.commands.swarmfile.load import load
 from pyswarm.cli.commands.swarmfile.services import service_entry, service_spec
-from pyswarm.cli.commands.swarmfile.values import Missing, Sections, may_be_secret
+from pyswarm.cli.commands.swarmfile.values import Missing, Sections
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.types import ServiceSpec
 
@@ -70,6 +71,22 @@ def test_every_field_of_a_service_comes_back(tmp_path: Path) -> None:
         {"Env": {"MODE": "hunter2"}},
         {"Args": ["--requirepass", "hunter2"]},
         {"Args": ["--api-key=hunter2"]},
+        {"Args": ["--master-key", "hunter2"]},
+        {"Args": ["--auth", "ann:hunter2"]},
+        {"Args": ["-p", "hunter2"]},
+        {"Args": ["-u", "ann;hunter2"]},
+        {"Args": ["set", "password", "hunter2"]},
+        {"Args": ["--password", "-hunter"]},
+        {"Args": ["mysqldump", "-phunter"]},
+        {"Args": ["run", "eyJhIjoiNzhunter2YWJjZGVmMTIz"]},
+        {"Args": ["app:hunter2@tcp(db:3306)/app"]},
+        {"Args": ["https://chat.test/bot123456:hunter2-abcdefg/send"]},
+        {"Command": ["sh", "-c", "DB=hunter2 exec serve"]},
+        {"Healthcheck": {"Test": ["CMD-SHELL", "redis-cli -a hunter2 ping"]}},
+        {"Healthcheck": {"Test": ["CMD-SHELL", "curl -u ann:hunter2 http://localhost"]}},
+        {"Labels": {"pyswarm.drill.check": "mysql --password=hunter2"}},
+        {"Labels": {"license.key": "hunter2"}},
+        {"LogDriver": {"Options": {"loki-url": "https://ann:hunter2@logs.test"}}},
         {"Command": ["sh", "-c", "run postgres://app:hunter2@db/app"]},
         {"Args": ["https://hooks.test/T1/hunter2hunter2hunter2"]},
         {"Healthcheck": {"Test": ["CMD", "curl", "http://localhost/?k=hunter2"]}},
@@ -80,13 +97,15 @@ def test_every_field_of_a_service_comes_back(tmp_path: Path) -> None:
     ],
 )
 def test_credentials_become_references(service: dict[str, Any]) -> None:
-    assert "hunter2" not in export_text({"services": {"web": service}})
+    assert "hunter" not in export_text({"services": {"web": service}})
 
 
 def test_names_of_secrets_and_plain_urls_stay() -> None:
     service = {
         "Args": ["--password-file", "/run/secrets/db_password", "http://web:80/health", "server_tokens off"],
-        "Labels": {"pyswarm.domain.auth": "site_passwords"},
+        "Command": ["sh", "-c", "mkdir -p /data && curl -s http://web/ && serve -p 8080 -v --key /tls/key.pem"],
+        "Healthcheck": {"Test": ["CMD", "pg_isready", "-U", "postgres", "-p", "5432", "-t", "-q"]},
+        "Labels": {"pyswarm.domain.auth": "site_passwords", "pyswarm.domain": "shop.test"},
         "Secrets": [{"SecretName": "db_password"}],
     }
     assert "${" not in export_text({"services": {"web": service}})
@@ -95,6 +114,13 @@ def test_names_of_secrets_and_plain_urls_stay() -> None:
 def test_configs_with_credentials_or_bytes_become_files() -> None:
     text = export_text({"configs": {"a": {"content": b"password = hunter2"}, "b": {"content": b"\xff"}}})
     assert text.endswith("configs:\n  a:\n    file: ./configs/a\n  b:\n    file: ./configs/b\n")
+
+
+@pytest.mark.parametrize(
+    "line", ["DB=hunter2", "PresharedKey = hunter2", "key: hunter2", "ann:{SHA}hunter2", "auth_pass hunter2"]
+)
+def test_a_config_with_a_credential_is_not_exported(line: str) -> None:
+    assert "hunter2" not in export_text({"configs": {"a": {"content": f"# Settings\n{line}\n".encode()}}})
 
 
 def test_similar_names_get_different_variables() -> None:
