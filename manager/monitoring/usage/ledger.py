@@ -130,7 +130,6 @@ class Ledger:
         self._nodes = {key: series for key, series in self._nodes.items() if key in view.nodes}
         self._latest = {key: latest for key, latest in self._latest.items() if key in view.nodes}
         self._forget_old_requests(view, step)
-        self.canaries.complete(view.services.values())
         self.current = self._usage_without(view, ())
 
     def _usage_without(self, view: View, node_ids: Collection[str]) -> Usage:

@@ -107,15 +107,19 @@ class UsageLoop:
         listening = dict.fromkeys(self._queries.listening())
         self._node_clocks_s = {key: known for key, known in self._node_clocks_s.items() if key in listening}
         node_ids, versions = iter(listening), versions_of_tasks(self._store.view)
+        answered: set[str] = set()
         async with asyncio.TaskGroup() as group:
             for _ in range(_PARALLEL_QUERIES):
-                group.create_task(self._fetch_each(node_ids, versions), name="usage.fetch")
+                group.create_task(self._fetch_each(node_ids, versions, answered), name="usage.fetch")
         self.ledger.complete(self._store.view, step)
+        lacks_nodes = bool(listening.keys() - answered or self._queries.awaited(answered))
+        self.ledger.canaries.complete(self._store.view.services.values(), lacks_nodes=lacks_nodes)
 
-    async def _fetch_each(self, node_ids: Iterator[str], versions: dict[str, str]) -> None:
+    async def _fetch_each(self, node_ids: Iterator[str], versions: dict[str, str], answered: set[str]) -> None:
         for node_id in node_ids:
             try:
                 await self._fetch(node_id, versions)
+                answered.add(node_id)
             except NotLeader:
                 return
             except PyswarmError as exc:

@@ -5,7 +5,9 @@
   user.
 - With the label ``pyswarm.update.promote-after``, the update is promoted once each canary that has a node has been
   ready for that long. The time is in the store, so a new leader goes on with it.
-- A new leader decides nothing before it has fetched the nodes' counts.
+- If the leader's clock is set, that time begins again, so that no canary skips its trial.
+- A new leader decides nothing before it has asked for the nodes' counts, and no leader promotes an update while it
+  awaits the counts of a node.
 """
 
 from collections.abc import Sequence
@@ -26,6 +28,8 @@ from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.promotion import promote
 
 _INTERVAL_S = 1.0
+#: The wall clock counts as set once it has moved this far against the monotonic clock between two decisions.
+_CLOCK_STEP_S = 5.0
 
 
 class CanaryLoop(StoreLoop):
@@ -38,8 +42,12 @@ class CanaryLoop(StoreLoop):
         self._comparison_of = comparison_of
         self._service_ids: set[str] = set()
         self._due_s = 0.0
+        self._clock_offset_s = 0.0
+        #: The time just after the wall clock was last set, or 0.
+        self._clock_set_at_s = 0.0
 
     async def begin(self, view: View) -> None:
+        self._clock_offset_s, self._clock_set_at_s = self.clock.now() - self.clock.monotonic(), 0.0
         self._service_ids = {service.id for service in view.services.values() if _has_undecided_canaries(service)}
 
     def retry(self, _failed: Sequence[FailedObject]) -> None:
@@ -58,7 +66,13 @@ class CanaryLoop(StoreLoop):
         if self._service_ids:
             self.wake_in(self._due_s - self.clock.monotonic())
 
+    def _notice_set_clock(self) -> None:
+        earlier_s, self._clock_offset_s = self._clock_offset_s, self.clock.now() - self.clock.monotonic()
+        if abs(self._clock_offset_s - earlier_s) > _CLOCK_STEP_S:
+            self._clock_set_at_s = self.clock.now()
+
     async def _decide(self) -> None:
+        self._notice_set_clock()
         failures, promotions = [], []
         for service_id in sorted(self._service_ids):
             with self.retries.contain(FailedObject("service", service_id)):
@@ -68,12 +82,17 @@ class CanaryLoop(StoreLoop):
                 if comparison.is_clearly_worse and not ignores_errors(versions_of(service).newest.spec):
                     if (action := _when_worse(service, comparison)) and self.store.can_store(NEW_FORMAT):
                         failures.append(act.Step(service, (action,)))
-                elif _is_due(self.store.view, service, self.clock.now()):
+                elif not comparison.awaits_counts and self._is_promotable(service):
                     promotions.append(service)
         await commit_steps(self.store, failures, "failed canaries", self.retries)
         await self.retries.update_each(
             lambda service: FailedObject("service", service.id), promotions, _promote, reason="promotion"
         )
+
+    def _is_promotable(self, service: Service) -> bool:
+        now_s = self.clock.now()
+        is_measured = now_s - self._clock_set_at_s >= promote_after_ns(service.spec.labels) / SECOND_NS
+        return is_measured and _is_due(self.store.view, service, now_s)
 
 
 def _has_undecided_canaries(service: Service) -> bool:

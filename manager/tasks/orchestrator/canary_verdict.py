@@ -52,6 +52,8 @@ class Comparison(NamedTuple):
     evidence: tuple[float, ...] = (_FIRST_WEIGHT,) * len(_ODDS_RATIOS)
     #: The steps of the last five minutes in which both versions had requests.
     recent: tuple[StepCounts, ...] = ()
+    #: Whether a node still has to send its counts, which may yet fail the canaries.
+    awaits_counts: bool = False
 
     def with_step(self, step: int, canary: ServedRequests, stable: ServedRequests) -> "Comparison":
         """Returns the comparison with the requests of a further step."""

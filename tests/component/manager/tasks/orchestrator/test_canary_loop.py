@@ -11,9 +11,9 @@ from support.usage import SampledHost
 from support.user import User
 
 from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL, DOMAIN_LABEL
-from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.services.canaries import PROMOTE_AFTER_LABEL
-from pyswarm.common.types import SECOND_NS, UpdateConfig
+from pyswarm.common.types import SECOND_NS, Node, UpdateConfig
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.common.types.status import CanaryTraffic
 from pyswarm.common.types.usage import STEP_S, Sample, SamplePage, SampleQuery, ServedRequests
@@ -34,6 +34,7 @@ class Site(Swarm):
         self.user = User(self)
         self.host = SampledHost(root, self.clock)
         self.shared_errors = 0
+        self.is_silent = self.is_restarting = False
 
     def loops(self) -> list[StoreLoop]:
         queries: Any = self
@@ -41,9 +42,14 @@ class Site(Swarm):
         return [*super().loops(), CanaryLoop(self.store, self.clock, self.usage.comparison_of)]
 
     def listening(self) -> list[str]:
-        return [node.id for node in self.store.view.nodes.values()][:1]
+        return [] if self.is_restarting else [node.id for node in self.store.view.nodes.values()][:1]
+
+    def awaited(self, _answered: object) -> list[Node]:
+        return list(self.store.view.nodes.values())[:1] if self.is_restarting else []
 
     async def ask(self, _node_id: str, _kind: object, query: SampleQuery) -> SamplePage[Sample]:
+        if self.is_silent:
+            raise Unavailable("the node does not answer")
         encoded = msgspec.msgpack.encode(self.host.sampler.page(query))
         return msgspec.msgpack.decode(encoded, type=SamplePage[Sample])
 
@@ -177,6 +183,34 @@ async def test_a_new_leader_promotes_nothing_before_it_has_the_counts(site: Site
     await site.clock.advance(5)
     await site.during(15)
     assert (site.images(), site.user.status("web")[0]) == (["bad", "v1", "v1"], "paused")
+
+
+@pytest.mark.parametrize("fault", ["is_silent", "is_restarting"])
+async def test_nothing_is_promoted_while_a_node_owes_its_counts(site: Site, fault: str) -> None:
+    await site.update("bad", labels={PROMOTE_AFTER_LABEL: "40s"})
+    await site.during(15)
+    setattr(site, fault, True)
+    await site.during(60)
+    setattr(site, fault, False)
+    await site.during(15)
+    assert (site.images(), site.user.status("web")[0]) == (["bad", "v1", "v1"], "paused")
+
+
+async def test_a_node_that_never_answers_only_delays_the_promotion(site: Site) -> None:
+    site.is_silent = True
+    await site.update("v2", labels={PROMOTE_AFTER_LABEL: "40s"})
+    await site.during(165)
+    assert site.images() == ["v2"] * 3
+
+
+async def test_a_clock_that_is_set_ahead_does_not_cut_the_wait_short(site: Site) -> None:
+    await site.update("v2", labels=AFTER_5M)
+    await site.during(30)
+    site.clock.set_back(-3600)
+    await site.during(270)
+    assert site.images() == ["v2", "v1", "v1"]
+    await site.during(60)
+    assert site.images() == ["v2"] * 3
 
 
 async def test_a_tolerated_crash_starts_the_time_again(site: Site) -> None:
