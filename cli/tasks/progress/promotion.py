@@ -18,7 +18,7 @@ from pyswarm.cli.api.polling import polls
 from pyswarm.cli.parsing.typed_command import project_noun
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached
-from pyswarm.cli.shared.messages import advise, conclude
+from pyswarm.cli.shared.messages import advise, conclude, warn_last
 from pyswarm.cli.tasks.canaries import awaits_promotion, has_canaries, project_advice, wait_text
 from pyswarm.cli.tasks.progress.convergence import awaited_service, wait_converged
 from pyswarm.common.docker.labels import STACK_LABEL
@@ -32,6 +32,10 @@ if TYPE_CHECKING:
 _POLL_S = 1.0
 
 
+class _Replaced(CliError):
+    """Another deployment has replaced an awaited update."""
+
+
 class PendingPromotion(NamedTuple):
     """An update that the running command has begun, and that the leader is to promote."""
 
@@ -43,14 +47,17 @@ class PendingPromotion(NamedTuple):
 def pending_promotions(
     client: Client, sent: Iterable[ServiceSpec], before: Iterable[Service]
 ) -> list[PendingPromotion]:
-    """Returns the updates that the leader is to promote, among those that the ``sent`` specs have just begun.
-    ``before`` are the services as they were before.
+    """Returns the updates that the leader is to promote, among those that the ``sent`` specs have just begun or
+    resumed. ``before`` are the services as they were before.
     """
     names = {spec["Name"] for spec in sent if promote_after_ns(spec.get("Labels") or {})}
     pending = []
     for earlier in (service for service in before if service["Spec"]["Name"] in names):
         service = read_with_retries(partial(awaited_service, client, earlier["ID"]), note_outage)
-        if has_canaries(service) and _release_of(service) not in (0, _release_of(earlier)):
+        is_resumed = _has_failed(earlier) and not _has_failed(service)
+        is_begun = is_resumed or _release_of(service) != _release_of(earlier)
+        # An update has no release number while a manager runs the previous release.
+        if has_canaries(service) and _release_of(service) and is_begun:
             pending.append(PendingPromotion(service["ID"], service["Spec"]["Name"], _release_of(service)))
     return pending
 
@@ -68,6 +75,7 @@ def wait_for_promotions(
     if not waiting:
         return []
     advise()  # The user has nothing to do.
+    update = waiting[0]
 
     def ask() -> list[tuple[PendingPromotion, Service]]:
         return [(update, awaited_service(client, update.service_id)) for update in waiting]
@@ -87,6 +95,12 @@ def wait_for_promotions(
     except KeyboardInterrupt:
         display.say("The leader goes on judging the canaries. 'pyswarm status' shows them.")
         raise Detached from None
+    except _Replaced:
+        raise
+    except CliError:
+        if others := [other.name for other in waiting if other != update]:
+            warn_last([f"the leader still promotes the canaries of {abridged(others)} unless you roll them back"])
+        raise
     raise CliError(f"the canaries of {abridged([update.name for update in waiting])} were not promoted in time")
 
 
@@ -107,6 +121,8 @@ def wait_for_project_promotions(
     conclude()
     try:
         promoted = wait_for_promotions(client, pending, quiet=quiet, timeout_s=timeout_s)
+    except _Replaced:
+        raise  # A rollback would now undo the other deployment.
     except CliError:
         if command := way_back():
             advise(f"To undo the whole deployment: {command}")
@@ -137,6 +153,12 @@ def _release_of(service: Service) -> int:
     return service.get("Pyswarm", {}).get("Release", 0)
 
 
+def _has_failed(service: Service) -> bool:
+    """Returns whether the service's update is paused by a failure, or waits although its canaries are worse."""
+    status = service.get("UpdateStatus") or {}
+    return bool(update_facts(status).reason) if awaits_promotion(service) else status.get("State") == "paused"
+
+
 def _is_undecided(update: PendingPromotion, service: Service) -> bool:
     """Returns whether the leader may still promote the update. Raises CliError for the ends that the state of a
     rolling update does not show: another deployment, and a verdict that the failure action has tolerated.
@@ -146,8 +168,8 @@ def _is_undecided(update: PendingPromotion, service: Service) -> bool:
     if state.startswith("rollback"):
         return False
     if _release_of(service) != update.release:
-        raise CliError(f"another deployment has replaced the update of {update.name}")
+        raise _Replaced(f"another deployment has replaced the update of {update.name}")
     if awaits_promotion(service) and (verdict := update_facts(status).reason):
         raise CliError(f"the update of {update.name} is not promoted, because {verdict}")
-    has_failed = state == "paused" and not awaits_promotion(service)
-    return has_canaries(service) and not has_failed and bool(promote_after_ns(service["Spec"].get("Labels") or {}))
+    has_time = bool(promote_after_ns(service["Spec"].get("Labels") or {}))
+    return has_canaries(service) and has_time and not _has_failed(service)

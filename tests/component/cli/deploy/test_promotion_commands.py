@@ -10,6 +10,7 @@ from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.managers import eventually
 
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.services.canaries import promotion_text
 from pyswarm.common.types import Service
 from pyswarm.common.types.usage import ServedRequests
 from pyswarm.manager.tasks.orchestrator import CanaryLoop
@@ -81,6 +82,43 @@ async def test_a_worse_canary_fails_the_deployment(swarm: ComposeSwarm, action: 
     await eventually(lambda: images(swarm) == [image, "web:1", "web:1"], "the failure action is carried out")
 
 
+async def test_a_repeated_deployment_of_a_failed_release_fails_again(swarm: ComposeSwarm) -> None:
+    write(swarm, "web:0")
+    for _ in range(2):
+        assert FIGURES in await swarm.compose("up", "--wait-timeout", "60", code=1)
+
+
+async def test_a_resumed_update_is_awaited(swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch) -> None:
+    update = ("service", "update", "--image=web:0", "--no-resolve-image", "--update-promote-after=3s", "app_web")
+    await swarm.pyswarm(*update, code=1)
+    monkeypatch.setattr(Comparison, "is_clearly_worse", False)
+    assert "app_web: promoted" in await swarm.pyswarm(*update)
+    assert images(swarm) == ["web:0"] * 3
+
+
+async def test_a_failed_stack_names_the_services_that_are_still_to_be_promoted(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    labels = {"pyswarm.update.canary": "1", "pyswarm.update.promote-after": "1h"}
+    deploy = {"replicas": 2, "update_config": {"monitor": "10ms"}, "labels": labels}
+    command = ("stack", "deploy", "--detach=false", "--resolve-image=never", "-c", "compose.yaml", "shop")
+    swarm.write({"api": {"image": "api:1", "deploy": deploy}, "web": {"image": "web:1", "deploy": deploy}})
+    await swarm.pyswarm(*command)
+    # The verdict comes only once the command waits for the promotions.
+    monkeypatch.setattr(Comparison, "is_clearly_worse", False)
+
+    def text_with_verdict(after_ns: int) -> str:
+        monkeypatch.setattr(Comparison, "is_clearly_worse", property(lambda found: found.canary.errors > 0))
+        return promotion_text(after_ns)
+
+    monkeypatch.setattr("pyswarm.cli.tasks.progress.promotion.promotion_text", text_with_verdict)
+    swarm.write({"api": {"image": "api:2", "deploy": deploy}, "web": {"image": "web:0", "deploy": deploy}})
+    said = await swarm.pyswarm(*command, code=1)
+    assert FIGURES in said
+    assert "the leader still promotes the canaries of shop_api" in said
+    assert "pyswarm stack rollback shop" in said
+
+
 async def test_the_verdict_is_explained_and_can_be_overridden(swarm: ComposeSwarm) -> None:
     update = ("service", "update", "--image=web:0", "--no-resolve-image", "app_web")
     assert f"update paused: {FIGURES}" in await swarm.pyswarm(*update, code=1)
@@ -126,6 +164,7 @@ async def test_the_wait_holds_no_lock_and_other_commands_end_it(
         await swarm.pyswarm(*ending)
         said = (await waiting.stdout.read()).decode()
         assert (await waiting.wait(), text in said) == (code, True), said
+        assert "another deployment" not in said or "To undo" not in said
     finally:
         if waiting.returncode is None:
             waiting.kill()

@@ -23,6 +23,8 @@ from pyswarm.common.types.usage import Usage
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.access.registries import ANONYMOUS
 from pyswarm.manager.tasks.image_checks.loop import ImageCheckLoop
+from pyswarm.manager.tasks.orchestrator import CanaryLoop
+from pyswarm.manager.tasks.orchestrator.canary_verdict import Comparison
 from pyswarm.manager.volume_data.drills import rehearsal
 from pyswarm.manager.volume_data.drills.loop import DrillLoop
 
@@ -198,6 +200,16 @@ def test_nothing_is_deployed_without_a_backup_or_for_another_update(shop: Shop) 
     shop.world.wait(30)
     assert re.search(r"cannot be backed up first: .*its host is down.*--no-backup", shop.run(command, is_ok=False))
     assert shop.image("web") == shop.old
+
+
+def test_an_update_waits_for_the_promotion_of_its_canaries(shop: Shop) -> None:
+    labels = {"pyswarm.update.canary": "1", "pyswarm.update.promote-after": "1m"}
+    shop.deploy(web={"deploy": {"replicas": 2, "labels": labels}})
+    shop.world.later(0, CanaryLoop(shop.world.store, shop.world.loop, lambda _service: Comparison()).run)
+    output = shop.run(shop.rehearse())
+    assert output.endswith("Project app is up: promoted app_web\n"), output
+    tasks = shop.world.store.view.tasks.by_service(shop.world.store.view.services.find("app_web").id)
+    assert [task.spec.container_spec.image for task in tasks if task.is_serving] == [shop.new] * 2
 
 
 def test_an_update_can_skip_its_backup(shop: Shop) -> None:
