@@ -47,7 +47,8 @@ def commands(text: str) -> Iterator[list[str]]:
 def parse_command(argv: list[str]) -> None:
     """Fails unless ``pyswarm`` accepts these arguments. Runs nothing."""
     command: click.Command = root
-    rest = argv
+    # The shell takes a redirection of the output.
+    rest = argv[: argv.index(">")] if ">" in argv else argv
     while isinstance(command, click.Group):
         # A group's own options, as in `compose -f FILE up`, all take a value.
         while any(rest[0] in param.opts for param in command.params):
