@@ -24,6 +24,8 @@ GOLDEN = Path(__file__).parents[3] / "golden" / "state" / "redated_backup_v5.hex
 OTHER_FIELDS = {"expires_at", "next_run", "readmit_until", "retention_waits_until", "timestamp"}
 #: Likewise, and the time in a queued notification, by which its delivery is recognized.
 OTHER_FIELDS |= {"cached_until", "silent_until", "time"}
+#: The status ignores a kill for memory that lies more than an hour ahead.
+OTHER_FIELDS |= {"memory_killed_at"}
 DAY_S = 86_400
 
 
