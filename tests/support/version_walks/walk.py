@@ -20,7 +20,7 @@ from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
 from support.every_option import Json, port
-from support.simulated.agents import BRIEF_IMAGE
+from support.simulated.agents import BRIEF_IMAGE, SLOW_IMAGE
 from support.simulated.host import Container, Host
 from support.simulated.world import World, _DirectClient, simulated_swarm
 from support.version_walks import rules
@@ -327,6 +327,8 @@ class VersionWalk:
             if self._pending is None:
                 self._accept(self._good.release)
             return
+        # As in Docker, a stack keeps an image that was set by hand while the file's image stays the same.
+        is_sound = is_sound and self.stored_spec().image not in (BROKEN_IMAGE, SLOW_IMAGE)
         has_failed = is_undone or (state == "paused" and not was_paused)
         entry = self._history()[-1]
         must_succeed = waits and is_sound and had_room and self._has_room()
@@ -338,6 +340,8 @@ class VersionWalk:
         if has_failed and not any(datetime.fromisoformat(line["Time"]) >= began_at for line in lines):
             self._fail("rule 3: the update has failed, but the timeline does not say so")
         is_new = version_of(self.stored_spec().task_template) != self._good.pictures[WEB].versions[0]
+        # A canary that differs only in its ports may still be looking for a host.
+        is_new |= state == "updating" and after["Spec"]["EndpointSpec"] != self._good.spec["EndpointSpec"]
         has_canaries = bool(release.canaries) and (is_new or rules.awaits_promotion(after))
         self._advice = re.findall(r"To go back: pyswarm (.*)", result.output)
         self._pending, self._is_sound = release, is_sound
