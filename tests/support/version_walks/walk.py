@@ -327,8 +327,10 @@ class VersionWalk:
             if self._pending is None:
                 self._accept(self._good.release)
             return
-        # As in Docker, a stack keeps an image that was set by hand while the file's image stays the same.
-        is_sound = is_sound and self.stored_spec().image not in (BROKEN_IMAGE, SLOW_IMAGE)
+        # A stack keeps an image that was set by hand, and its platforms, while the file's image stays the same.
+        stored = self.stored_spec()
+        if stored.image in (BROKEN_IMAGE, SLOW_IMAGE) or stored.task_template.placement.platforms:
+            is_sound = False
         has_failed = is_undone or (state == "paused" and not was_paused)
         entry = self._history()[-1]
         must_succeed = waits and is_sound and had_room and self._has_room()
