@@ -9,7 +9,7 @@ from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
 from pyswarm.common.services.canaries import promote_command
 from pyswarm.common.services.replicas import ended_at, has_given_up
-from pyswarm.common.services.service_versions import versions_of
+from pyswarm.common.services.service_versions import is_canary, versions_of
 from pyswarm.common.services.update_messages import split_at_quotes
 from pyswarm.common.types import (
     EPOCH,
@@ -405,7 +405,7 @@ def _with_context(
         facts.append(f"Tasks running: {counts.running_tasks} of {counts.desired_tasks}.")
     if rollback.is_halted(service):
         facts.append(f"The {_update_or_rollback(service)} is paused.")
-    if not task.is_stranded and _may_rollback_help(service, placement):
+    if not task.is_stranded and _may_rollback_help(service, task, placement):
         back = undo_command(view, service)
         explanation = explanation._replace(
             remedy=f"{explanation.remedy} Or undo the update.", commands=(*explanation.commands, back)
@@ -413,12 +413,15 @@ def _with_context(
     return explanation._replace(cause=" ".join(facts))
 
 
-def _may_rollback_help(service: Service, placement: TaskDiagnosis | None) -> bool:
-    """Returns whether the service has an unfinished update that may have caused its problem. The update has not
-    caused a wait for volumes that the previous spec mounts too.
+def _may_rollback_help(service: Service, task: Task, placement: TaskDiagnosis | None) -> bool:
+    """Returns whether the service has an unfinished update that may have caused the task's problem. The update has
+    not caused the failure of a stable replica beside canaries, or a wait for volumes that the previous spec mounts
+    too.
     """
     before = service.previous_spec
     if before is None or service.update_state not in (rollback.UPDATING, rollback.PAUSED):
+        return False
+    if placement is None and service.canaries is not None and not is_canary(service, task.slot_key):
         return False
     filters = {rejection.filter for rejection in placement.rejections} if placement is not None else set()
     return filters != {"volumes"} or _mount_sources(service.spec) != _mount_sources(before)

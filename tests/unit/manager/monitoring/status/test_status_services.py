@@ -22,7 +22,7 @@ from support.status_world import (
 )
 
 from pyswarm.common.types import Domain, Endpoint, HealthConfig, PortConfig, TaskState, TaskStatus, UpdateStatus
-from pyswarm.common.types.service import GlobalService, ServiceMode
+from pyswarm.common.types.service import Canaries, GlobalService, ServiceMode
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
 from pyswarm.manager.monitoring.status.services import failure_problem
@@ -157,6 +157,14 @@ def test_a_paused_update_has_the_failure_of_its_new_task() -> None:
     ).problems
     assert problem.title == "Service web has a paused update: a new task cannot get its image"
     assert (problem.detail, problem.commands[-1]) == ("denied", "pyswarm service rollback web")
+
+
+@pytest.mark.parametrize(("canary_slot", "is_advised"), [("1", True), ("2", False)])
+def test_a_rollback_is_a_remedy_only_for_a_canarys_crashes(canary_slot: str, is_advised: bool) -> None:
+    update, canaries = UpdateStatus(state="updating", started_at=ago(9)), Canaries(slots=(canary_slot,))
+    web = service("web", previous_spec=WEB.spec, update_status=update, canaries=canaries)
+    (problem,) = status_of(web, *crashing(web)).problems
+    assert any("rollback" in command for command in problem.commands) is is_advised
 
 
 def test_a_rollback_is_no_remedy_for_a_paused_rollback() -> None:
