@@ -19,6 +19,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
+from pyswarm.manager.monitoring.status.slots import MAX_RECOVERY
 from support.every_option import Json, port
 from support.simulated.agents import BRIEF_IMAGE, SLOW_IMAGE
 from support.simulated.host import Container, Host
@@ -223,8 +224,10 @@ class VersionWalk:
         self.log += [f"!!! {text}" for text in new]
 
     def _check_end(self, result: Result) -> None:
-        """Checks that a command for a sound version has ended by itself, even if the hosts lack room."""
-        if result.is_ok is None:
+        """Checks that a command for a sound version has ended by itself, even if the hosts lack room. As in
+        Docker, a command may go on waiting while the update itself waits for a host.
+        """
+        if result.is_ok is None and (self._has_room() or self._update_state() != "updating"):
             self._fail("rule 3: the command has not ended")
 
     def _accept(self, release: Release) -> None:
@@ -235,8 +238,10 @@ class VersionWalk:
             wanted = version_of(self.stored_spec(name).task_template)
             count = len(picture.ids_of(wanted))
             counts = self._counts(name)
-            if count == counts[0] < len(picture.tasks) <= counts[-1]:
-                # A replica keeps its task while no host is free for the new version's task.
+            is_waiting = count == counts[0] or (count < counts[0] and self._update_state() == "updating")
+            if is_waiting and counts[0] < len(picture.tasks) <= counts[-1]:
+                # A replica keeps its task while no host is free for the new version's task, and so do the replicas
+                # whose turn comes later.
                 self._is_over = True
                 if self._history()[-1]["State"] == "healthy":
                     self._fail(f"rule 3: {name} runs replicas of another spec, but the history says 'healthy'")
@@ -383,7 +388,10 @@ class VersionWalk:
         abandoned, had_canaries = self._service()["Spec"], self._stable_count is not None
         result = self.clients.run("service", "rollback", "-q", WEB)
         self._world.wait(_SETTLE_S)
-        self._check_rollback(self._good if self._pending else self._former, abandoned, [WEB], result)
+        # A rollback that would only remove a restriction is refused, and the service must be as good as back.
+        is_refused = not (result.is_ok or had_canaries) and "a rollback never removes" in result.output
+        target = self._good if self._pending else self._former
+        self._check_rollback(target, abandoned, [WEB], None if is_refused else result)
         if not had_canaries or self._rng.random() >= 0.4:
             return
         self._is_over = bool(self.clients.update(f"/services/{WEB}", {}, rollback="previous").is_ok)
@@ -414,6 +422,8 @@ class VersionWalk:
         entry = self._history()[-1]
         if entry["Number"] > history[-1]["Number"] and self._specs() != specs:
             lines = [line for line in self.clients.get("/pyswarm/timeline") if line["Stack"] == "app"]
+            # A service that the rollback removes once the others are up can get a line of its own.
+            lines = [line for line in lines if line["Text"] != "Removed"]
             texts = [line["Text"] for line in lines if line["Kind"] in ("change", "deployment")]
             self._fail(*rules.called_rollback(entry, number, texts[-1]))
         self._check_rollback(self._deployed[number], abandoned, SERVERS, result)
@@ -560,7 +570,8 @@ class VersionWalk:
                 self._world.wait(wait_s)
                 if len(self._staying_tasks()) != count and has_room:
                     self._fail(f"rule 1: a stable replica is not restarted {delay_s:.0f} s after its crash")
-        self._world.wait(_SETTLE_S)
+        # Without room, the crashes can hit two replicas. The status then takes longer to trust a replica again.
+        self._world.wait(_SETTLE_S if has_room else MAX_RECOVERY.total_seconds())
 
     def crash_canary(self) -> None:
         canaries = sorted({task.id for task in self._camera.take(WEB).tasks} - self._stable_ids())
