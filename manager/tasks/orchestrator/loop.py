@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.causes import DecisionCause
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.services.service_versions import versions_of
+from pyswarm.common.services.service_versions import is_canary, versions_of
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.common.types.failures import FailedObject
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
@@ -417,6 +417,8 @@ class Orchestrator(StoreLoop):
         if service is None or service.id in self._owners:
             return True
         if old is None or new is None or old.desired_state is not new.desired_state:
+            if new is not None and not new.slot and is_canary(service, new.slot_key):
+                return True  # a global service needs another canary if this task's node was drained
             return not is_active(service) or (new is not None and _was_stopped_from_outside(new))
         if (old.domain_port, old.domain_target) != (new.domain_port, new.domain_target):
             return True  # the plan that sets it does nothing else

@@ -10,7 +10,7 @@ from support.update_walks import UpdateWalk
 from support.user import User
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import SECOND_NS, Dependency, GlobalService, ServiceMode, UpdateConfig
+from pyswarm.common.types import SECOND_NS, Dependency, GlobalService, NodeAvailability, ServiceMode, UpdateConfig
 from pyswarm.common.types.service import CANARY_LABEL, Placement, ServiceExtras, ServiceStop
 
 QUICK = UpdateConfig(monitor_ns=SECOND_NS)
@@ -239,6 +239,19 @@ async def test_a_global_service_keeps_its_other_nodes_whatever_the_new_constrain
     await user.promote("web")
     await swarm.clock.advance(20)
     assert by_node() == {f"node-h{number}": "v2" for number in (2, 3, 4, 9)}
+
+
+async def test_a_global_service_gets_another_canary_when_the_canarys_node_is_drained(swarm: Swarm) -> None:
+    user, mode = User(swarm), ServiceMode(everywhere=GlobalService())
+    await user.create("web", image="v1", mode=mode)
+    await swarm.clock.advance(1)
+    await update(user, "v2", mode=mode)
+    (canary,) = (task for task in user.wanted("web") if task.spec.container_spec.image == "v2")
+
+    await swarm.agents.set_availability(canary.node_id, NodeAvailability.DRAIN)
+    await swarm.clock.advance(20)
+    assert sorted(images(user)) == ["v1", "v1", "v2"]
+    assert user.service("web").awaits_promotion
 
 
 async def test_a_dependent_service_waits_only_until_the_canaries_are_healthy(user: User) -> None:
