@@ -227,8 +227,12 @@ class VersionWalk:
         """Checks that a command for a sound version has ended by itself, even if the hosts lack room. As in
         Docker, a command may go on waiting while the update itself waits for a host.
         """
-        if result.is_ok is None and (self._has_room() or self._update_state() != "updating"):
+        if result.is_ok is None and not self._waits_for_host():
             self._fail("rule 3: the command has not ended")
+
+    def _waits_for_host(self) -> bool:
+        """Returns whether an update or a rollback of ``web`` is under way although the hosts lack room for it."""
+        return not self._has_room() and self._update_state() in ("updating", "rollback_started")
 
     def _accept(self, release: Release) -> None:
         """Takes the present state for the last good state."""
@@ -238,8 +242,8 @@ class VersionWalk:
             wanted = version_of(self.stored_spec(name).task_template)
             count = len(picture.ids_of(wanted))
             counts = self._counts(name)
-            is_waiting = count == counts[0] or (count < counts[0] and self._update_state() == "updating")
-            if is_waiting and counts[0] < len(picture.tasks) <= counts[-1]:
+            is_waiting = count == counts[0] or (name == WEB and self._waits_for_host())
+            if is_waiting and count < len(picture.tasks) and len(picture.tasks) in counts:
                 # A replica keeps its task while no host is free for the new version's task, and so do the replicas
                 # whose turn comes later.
                 self._is_over = True
