@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.scalars import as_text, cast_boolean
 from pyswarm.cli.composefile.syntax.shapes import Field, Fields, FormatVersion, Items, MappingOf, Scalar, Shape
 from pyswarm.cli.composefile.syntax.shared import or_nothing
@@ -14,7 +15,7 @@ from pyswarm.common.values.durations import go_duration, in_go_units, parse_dura
 from pyswarm.common.values.sizes import parse_size
 
 #: One object, such as a user, with the keys that it has in the file.
-Entry = dict[str, Any]
+Entry = Config
 #: The objects of a swarm or a file, by section and name. The settings are one object with an empty name.
 Sections = dict[str, dict[str, Entry]]
 
