@@ -388,6 +388,9 @@ async def test_a_relay_that_hangs_is_replaced_and_an_idle_relay_is_not(
         await until(lambda: len(relay_pids()) == 2, "both relays listen")
         before = relay_pids()
         os.kill(before[WEB.published], signal.SIGSTOP)
+        # A thread that the signal has not reached yet would accept the connection.
+        states = ("ps", "-L", "-o", "state=", "-p", str(before[WEB.published]))
+        await until(lambda: set(run(*states).split()) == {"T"}, "the relay is frozen")
 
         def is_replaced() -> bool:
             return relay_pids().get(WEB.published) not in (None, before[WEB.published])
