@@ -102,9 +102,12 @@ def test_the_timeline_the_histories_and_the_canaries_read_the_same(world: World,
     answers = json.loads((recorded / "answers.json").read_text())
     # The history of 0.10 called a deployment whose canaries wait "starting".
     answers["/pyswarm/projects/news/deployments"][-1]["State"] = "awaiting promotion"
+    found = {path: get(world, path) for path in answers}
+    # The swarm was opened by a restore, which is the timeline's last line.
+    assert found["/pyswarm/timeline"].pop()["Kind"] == "recovery"
     for path, answer in answers.items():
         assert answer, path
-        assert without_new_keys(get(world, path), answer) == answer, path
+        assert without_new_keys(found[path], answer) == answer, path
 
 
 def test_canaries_still_wait_and_are_promoted(world: World) -> None:

@@ -42,6 +42,7 @@ from pyswarm.manager.control.backup_stores import MAX_STORES
 from pyswarm.manager.tasks.orchestrator.plan_reaper import MAX_COUNTED
 from pyswarm.manager.volume_data.drills.operation import MAX_FILES_BYTES
 from pyswarm.manager.volume_data.operations.steps import MAX_RUNNING
+from pyswarm.overlay.dns import open_queries
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
 from pyswarm.overlay.ipv6 import tcp_relay, udp_relay
 from pyswarm.proto.control import calls
@@ -325,6 +326,10 @@ CONSTANTS = {
     "Files that * | #": secret_archives.MAX_BYTES,
     "Files that * # files": secret_archives.MAX_ENTRIES,
     "Backup stores | #": MAX_STORES,
+    "UDP queries * | #, as in Docker": open_queries.MAX_OPEN_EACH,
+    "UDP queries * as in Docker | #": open_queries.MAX_OPEN,
+    "TCP connections to the resolver | #": open_queries.MAX_OPEN_EACH,
+    "TCP connections to the resolver | * | #": open_queries.MAX_OPEN,
     "Running operations* | #": MAX_RUNNING,
     "The secrets, * drill | #": MAX_FILES_BYTES,
     "All secrets and configs of a stack | #": MAX_CONTENTS_BYTES,

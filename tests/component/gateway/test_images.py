@@ -29,11 +29,19 @@ class Images:
         shop = {"key": "k1", "names": ("shop:1",), "size_bytes": 7_230_000, "created_s": NEW}
         warn("node h9 is left out: the node does not answer")
         return [
-            ImageInfo(hostname="h10", id="sha256:0123456789abcdef", **shop),
-            ImageInfo(hostname="h2", id="sha256:fedcba9876543210", **shop),
-            ImageInfo(hostname="h2", id="sha256:2", digests=("reg:5000/app@sha256:1",), created_s=NEW - 1),
-            ImageInfo(hostname="h3", id="sha256:3", names=("shop:1",), key="k2", created_s=NEW - 2),
-            ImageInfo(hostname="h3", id="sha256:4", created_s=NEW - 3),
+            ImageInfo(node_id="id-h10", hostname="h10", id="sha256:0123456789abcdef", **shop),
+            ImageInfo(node_id="id-h2", hostname="h2", id="sha256:fedcba9876543210", **shop),
+            ImageInfo(
+                node_id="id-h2",
+                hostname="h2",
+                id="sha256:2",
+                digests=("reg:5000/app@sha256:1",),
+                created_s=NEW - 1,
+            ),
+            ImageInfo(
+                node_id="id-h3", hostname="h3", id="sha256:3", names=("shop:1",), key="k2", created_s=NEW - 2
+            ),
+            ImageInfo(node_id="id-h3", hostname="h3", id="sha256:4", created_s=NEW - 3),
         ]
 
     async def call(self, call: Any, asked: Any) -> Any:
@@ -53,9 +61,13 @@ class Images:
         self.asked.append((asked.name, asked.node, asked.key, asked.push_id))
         state = "there" if asked.key else "coming"
         arrivals = (
-            ImageArrival(hostname="h1", state="there"),
-            ImageArrival(hostname="h2", state=state, received_bytes=1_500_000, total_bytes=3_000_000),
-            ImageArrival(hostname="h3", state="failed" if self.error else "there", error=self.error),
+            ImageArrival(node_id="id-h1", hostname="h1", state="there"),
+            ImageArrival(
+                node_id="id-h2", hostname="h2", state=state, received_bytes=1_500_000, total_bytes=3_000_000
+            ),
+            ImageArrival(
+                node_id="id-h3", hostname="h3", state="failed" if self.error else "there", error=self.error
+            ),
         )
         return pb.PushImageReply(key="k1", push_id="p1", arrivals=map(msgspec.msgpack.encode, arrivals))
 

@@ -17,6 +17,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 from pyswarm.cli.parsing.base import Command
 from pyswarm.cli.shared.errors import CliError, NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.docker.raw_errors import SERVER
 
 STACK = """
@@ -74,6 +75,8 @@ def test_no_command_changes_a_plain_engine(
         (tmp_path / name).write_text(PROJECT)
     for name in ("root.crt", "root.key"):
         (tmp_path / name).write_text("-----BEGIN CERTIFICATE-----\n")
+    (tmp_path / "swarm.yml").write_text("networks: {shared: {}}\n")
+    (tmp_path / "old.key").write_text(new_recovery_key())
     (tmp_path / "backups").mkdir()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYSWARM_HOST", engine.host)
