@@ -315,6 +315,9 @@ class Loss:
         if "add a node" in remedy or "node add" in remedy:
             self.log.append(f"{self._world.add_host(8 * _GIB).name} joins")
             return True
+        if remedy.startswith("install btrfs-progs"):
+            self._world.equip_manager()  # No other host lacks the programs.
+            return True
         if remedy.startswith(("change them", "change the constraints", "make room")):
             for service in self._services.values():
                 service["deploy"].pop("placement" if remedy.startswith("change") else "resources", None)

@@ -376,10 +376,17 @@ class World:
     # --- hosts ---
 
     def fill_manager(self) -> None:
-        """Leaves m1 no room, so that workers keep the backups."""
+        """Leaves m1 no room and no file system for volumes, so that workers keep the backups."""
+        self._report_managers_space(VolumeSpace())
+
+    def equip_manager(self) -> None:
+        """Undoes `fill_manager`."""
+        self._report_managers_space(None)
+
+    def _report_managers_space(self, space: VolumeSpace | None) -> None:
         node = self.store.view.nodes.find(self.manager.node_id)
-        full = replace(node, description=replace(node.description, volume_space=VolumeSpace()))
-        self.run(self.store.update(lambda tx: tx.update(full)))
+        changed = replace(node, description=replace(node.description, volume_space=space))
+        self.run(self.store.update(lambda tx: tx.update(changed)))
 
     def host(self, name: str) -> Host:
         """Returns the host with this name or node ID. Of two hosts with one name, that is the later one."""
