@@ -450,4 +450,5 @@ def test_a_new_store_asks_nothing_about_large_data_that_goes_there(site: Site) -
     site.up()
     site.fill()
     site.world.wait(SOON_S)
-    assert "S3" not in add_store(site, answer="n")
+    # The output has the recovery key, whose random letters can spell "S3".
+    assert " S3" not in add_store(site, answer="n")
