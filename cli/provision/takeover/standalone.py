@@ -103,7 +103,7 @@ def _disconnect_if_changed(machine: Machine, connection: LocalConnection) -> str
     try:
         machine.engine.post(f"/networks/{connection.network}/disconnect", {"Container": connection.container_id})
     except DaemonError as exc:
-        return f"has lost its settings on {connection.network}, and cannot be connected anew: {exc}"
+        return f"has lost its settings on {connection.network}, and cannot be connected again: {exc}"
     return ""
 
 
