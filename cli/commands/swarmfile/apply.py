@@ -98,7 +98,7 @@ def _path(change: Change) -> str:
 
 
 def _put(client: Client, state: SwarmState, change: Change, wanted: Entry) -> None:
-    """Creates or updates an object other than a service. Versions are read again, as the swarm changes them too."""
+    """Creates or updates an object other than a service. Versions are read again, as the swarm changes them."""
     section, name, present = change.section, change.name, change.present
     match section:
         case "settings":
