@@ -118,8 +118,9 @@ async def _may_be_ready(container: ContainerInfo, task: Task) -> bool:
     """
     if not container.exposed_ports:
         return True
-    is_shared = bool(task.network_container) or any(network.target == "host" for network in task.spec.networks)
     for protocol, port in await asyncio.to_thread(reachable_ports, container.pid, ("tcp", "udp")):
-        if f"{port}/{protocol}" in container.exposed_ports or (protocol == "tcp" and not is_shared):
+        if f"{port}/{protocol}" in container.exposed_ports or (
+            protocol == "tcp" and not task.shares_network_namespace
+        ):
             return True
     return False

@@ -368,6 +368,11 @@ class Task(Object, frozen=True):
         return self.desired_state.is_wanted and self.status.can_serve
 
     @property
+    def shares_network_namespace(self) -> bool:
+        """Whether the task runs in the network namespace of its host, or of another task."""
+        return bool(self.network_container) or any(network.target == "host" for network in self.spec.networks)
+
+    @property
     def is_attachment(self) -> bool:
         """Whether the task runs nothing, and only holds the address of a user's standalone container on an overlay
         network.

@@ -27,8 +27,7 @@ _FIRST_PAUSES_S = (0.1, 0.4, 1.5, 3.0, 5.0)
 
 def has_own_sockets(task: Task) -> bool:
     """Returns whether the task is meant to keep running, and has a network namespace of its own."""
-    is_shared = bool(task.network_container) or any(network.target == "host" for network in task.spec.networks)
-    return task.job_iteration is None and not is_shared
+    return task.job_iteration is None and not task.shares_network_namespace
 
 
 def _tcp_numbers(ports: frozenset[Port]) -> set[int]:
