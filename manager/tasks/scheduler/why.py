@@ -214,12 +214,11 @@ def _ready_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Schedule
     held = [load.node for load in nodes if load.node.status.state is NodeState.READY]
     if held:
         activate = quoted_command("pyswarm node update --availability active", _ref(held[0], snapshot))
-        return f"{activate} lets it take tasks again"
+        return f"run {activate}"
     if engineless := [load for load in nodes if load.node.status.engineless]:
         return _reported_error_hint(condition, engineless, snapshot)
-    if all(load.node.spec.availability is NodeAvailability.ACTIVE for load in nodes):
-        return "they take tasks again once the managers hear from them"
-    return "they take tasks again once the managers hear from them, unless they are drained or paused"
+    is_active = all(load.node.spec.availability is NodeAvailability.ACTIVE for load in nodes)
+    return f"bring back {'' if is_active else 'and activate '}{_list([_name(load.node) for load in nodes])}"
 
 
 def _reported_error_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
@@ -391,9 +390,8 @@ def _route_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapsh
     return f"{condition.conflict(nodes[0])}: remove that route, or create the network again with another subnet"
 
 
-def _max_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
-    most = condition.requirements.max_replicas
-    return f"{count(len(nodes))} with at most {most} each are full: raise --replicas-max-per-node or add nodes"
+def _max_hint(condition: Filter, _: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
+    return f"raise --replicas-max-per-node above {condition.requirements.max_replicas}, or add nodes"
 
 
 def _volumes_hint(condition: Filter, _: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:

@@ -126,7 +126,7 @@ def test_why_proposes_to_free_only_what_a_node_has() -> None:
             "resources",
             "lower --reserve-cpu: h1 has 2 CPUs in all",
         ),
-        (task(placement=Placement(max_replicas=1)), "max replicas", "2 nodes with at most 1 each are full: "),
+        (task(placement=Placement(max_replicas=1)), "max replicas", "raise --replicas-max-per-node above 1"),
         (
             replace(task(), ports=(PortConfig(target_port=80, published_port=80, publish_mode="host"),)),
             "host ports",
@@ -173,7 +173,7 @@ def test_why_gives_a_hint_for_each_obstacle(wanted: Task, filter_name: str, hint
 def test_the_hint_for_drained_nodes_is_to_activate_them() -> None:
     why = ask(task(), node("h1", availability="drain"), node("h2", availability="pause"))
     assert why.rejections[0].names == ("h1 (drained)", "h2 (paused)")
-    assert why.rejections[0].hint == "'pyswarm node update --availability active h1' lets it take tasks again"
+    assert why.rejections[0].hint == "run 'pyswarm node update --availability active h1'"
 
 
 def test_no_more_than_five_nodes_are_named() -> None:
@@ -276,4 +276,4 @@ def test_the_hint_for_a_node_that_is_not_ready_names_what_would_help() -> None:
     engineless = replace(node("h1", engine_error="no engine"), status=NodeStatus(NodeState.DOWN, engineless=True))
     assert ask(task(), engineless).rejections[0].hint == "h1: no engine"
     off = node("h1", state="down", availability="drain")
-    assert ask(task(), off).rejections[0].hint.endswith("hear from them, unless they are drained or paused")
+    assert ask(task(), off).rejections[0].hint == "bring back and activate h1"
