@@ -9,6 +9,7 @@ import socket
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ from support.agents import until
 from support.bad_objects import failing_objects, plant_bug
 from support.descriptors import only_free_descriptors, open_descriptors
 from support.env import require_binary
-from support.overlay_net import run
+from support.overlay_net import add_address, run
 
 from pyswarm.agent.host.listening import read_sockets
 from pyswarm.common.runtime.clock import SystemClock
@@ -125,7 +126,7 @@ async def test_the_hosts_own_connections_to_a_local_task_have_a_relay_of_their_o
         with closing(writer):
             return await asyncio.wait_for(reader.read(100), 30)
 
-    run("ip", "addr", "add", "2001:db8::1/128", "dev", "lo", "nodad")
+    add_address(partial(run, "ip"), "2001:db8::1/128", "lo")
     with_task = [Publication("tcp", WEB.published, (MeshBackend("10.50.0.11", 80, "172.18.0.9"),))]
     async with await asyncio.start_server(greet, OWN_RELAY_TARGET, WEB.published):
         async with daemon(run_dir) as relays:

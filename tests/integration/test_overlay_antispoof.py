@@ -11,7 +11,19 @@ from dataclasses import dataclass
 import pytest
 from support.env import require_binary, require_root, wait_until
 from support.mesh_net import add_egress
-from support.overlay_net import BRIDGE, NETWORK, VXLAN, Net, OverlayHost, Space, mac_of, run, state, three_hosts
+from support.overlay_net import (
+    BRIDGE,
+    NETWORK,
+    VXLAN,
+    Net,
+    OverlayHost,
+    Space,
+    add_address,
+    mac_of,
+    run,
+    state,
+    three_hosts,
+)
 from support.wire import socket_in
 
 from pyswarm.overlay.antispoof.plan import LEASE, LEASE_S, TABLE
@@ -80,6 +92,9 @@ class Host:
         if has_addr:
             space.ip("addr", "add", f"{addr}/16", "dev", "eth0")
         space.ip("link", "set", "eth0", "up")
+        # The kernel tells the bridge of the carrier up to a second later, and the port drops frames until then.
+        port = ("bridge", "link", "show", "dev", made.port)
+        wait_until(lambda: "state forwarding" in self.space.sh(*port), 10, f"{made.port} forwards")
         return made
 
     def task(self, bridge: str, number: int, *, net_admin: bool = False) -> Container:
@@ -225,7 +240,7 @@ def reaches_over_ipv6(sender: Container, receiver: Container, addr: str = "") ->
 
 def with_ipv6(container: Container, prefix: str = "fe80") -> Container:
     container.space.sh("sh", "-c", "echo 0 > /proc/sys/net/ipv6/conf/eth0/disable_ipv6")
-    container.space.ip("addr", "add", f"{prefix}::{container.addr.rpartition('.')[2]}/64", "dev", "eth0", "nodad")
+    add_address(container.space.ip, f"{prefix}::{container.addr.rpartition('.')[2]}/64", "eth0")
     return container
 
 
@@ -247,7 +262,7 @@ def test_a_vlan_joins_no_routers_on_the_egress_bridge(host: Host) -> None:
 def test_a_task_reaches_a_port_that_the_engine_publishes_over_ipv6_on_its_own_bridge(host: Host) -> None:
     """The admin may have created ``docker_gwbridge`` with IPv6."""
     client, server = (with_ipv6(host.task(SWARMS_BRIDGE, number), "fd00") for number in (11, 12))
-    host.space.ip("addr", "add", "fd00::1/64", "dev", SWARMS_BRIDGE, "nodad")
+    add_address(host.space.ip, "fd00::1/64", SWARMS_BRIDGE)
     host.space.ip("link", "set", SWARMS_BRIDGE, "type", "bridge", "nf_call_ip6tables", "1")
     host.space.sh("sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/forwarding")
     chain = "type nat hook prerouting priority -100; udp dport 7000 ip6 daddr fd00::1 dnat to fd00::12;"
