@@ -163,7 +163,7 @@ def halted(service: Service, snapshot: ProjectSnapshot) -> str:
     """Returns why the swarm has stopped trying to run the service as specified: its update is paused, or a failed
     task is not restarted. The result is empty if the swarm still tries.
     """
-    state = _update_of(service).get("State", "")
+    state = _update_state(service)
     if state in _PAUSED:
         return _PAUSED[state]
     task = _given_up(snapshot.replicas(service))
@@ -299,7 +299,7 @@ class _ServiceHealth:
         next snapshot can show whether the update is rolled back.
         """
         update, task = _update_of(service), self._last_failed
-        state = "" if awaits_promotion(service) else update.get("State", "")
+        state = _update_state(service)
         facts = update_facts(update)
         note = update_messages.from_note_on(facts)
         message = update.get("Message", "").removesuffix(note)
@@ -447,3 +447,8 @@ def _name(task: Task, snapshot: ProjectSnapshot) -> str:
 
 def _update_of(service: Service) -> UpdateStatus:
     return service.get("UpdateStatus") or {}
+
+
+def _update_state(service: Service) -> str:
+    """Returns the state of the service's update, or "" while canaries wait, which the API also calls paused."""
+    return "" if awaits_promotion(service) else _update_of(service).get("State", "")

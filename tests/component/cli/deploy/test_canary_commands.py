@@ -53,6 +53,13 @@ async def test_a_project_waits_at_its_canaries_until_it_is_promoted(swarm: Compo
     assert "no canaries to promote in project app" in await swarm.compose("promote", code=1)
 
 
+async def test_a_repeated_deployment_restarts_nothing_while_canaries_wait(swarm: ComposeSwarm) -> None:
+    await up(swarm, "web:2")
+    before = set(swarm.agents.containers)
+    await up(swarm, "web:2")
+    assert set(swarm.agents.containers) == before
+
+
 async def test_a_projects_rollback_skips_unpromoted_deployments_and_never_waits(swarm: ComposeSwarm) -> None:
     await up(swarm, "web:2")
     await up(swarm, "web:3")
