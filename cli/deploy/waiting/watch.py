@@ -19,6 +19,7 @@ from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, with_dependencies
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, snapshot_of, take_snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth, ServiceProgress
+from pyswarm.cli.parsing.typed_command import project_noun
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.messages import advise, conclude
@@ -137,7 +138,7 @@ def _conclude_failure(
         runs = name in snapshot.services and snapshot.running(snapshot.services[name])
         states.append(f"{name} {what}, {'but still has running tasks' if runs else 'and does not run'}")
     count = f"{len(health.in_phase(Phase.UP))} of {len(health.statuses)} services are up"
-    conclude(f"Project {stack}: {'; '.join(states)}; {count}", is_failure=True)
+    conclude(f"{project_noun().capitalize()} {stack}: {'; '.join(states)}; {count}", is_failure=True)
     if names[0] in snapshot.services:
         advise(f"To see why: {command_line('pyswarm service why', names[0])}")
 
