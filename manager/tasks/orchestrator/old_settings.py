@@ -16,11 +16,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import DecisionCause
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, innermost, source_of
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.services.published_ports import allowed_by, kept_by_automatic_rollback
-from pyswarm.common.services.service_versions import ServiceVersion
+from pyswarm.common.services.service_versions import ServiceVersion, is_canary
 from pyswarm.common.types import (
     EndpointSpec,
     NodeAvailability,
@@ -64,6 +65,8 @@ def with_settings_for_pause(
     if not (is_halted(service) and can_keep_old_settings(service)):
         return task
     old = _replaced_task(view.tasks.by_slot(service.id, task.slot_key))
+    if old is not None and task.cause is DecisionCause.NODE_FITS:
+        old = _model_for_returning_node(view, service, old)
     # A slot that is no canary any more must not keep a version that was never promoted.
     if old is None or old.spec_version > version.number:
         return task
@@ -108,6 +111,19 @@ def _replaced_task(in_slot: Sequence[Task]) -> Task | None:
     if last is None or last.stop_reason == act.UPDATE or last.desired_state is TaskState.REMOVE:
         return None
     return last
+
+
+def _model_for_returning_node(view: View, service: Service, last: Task) -> Task | None:
+    """Returns the task whose settings a global service's task gets on a node that has been away, or None if the
+    stable version applies. ``last`` is the node's last task, which may have missed updates that have completed.
+    """
+    if service.canaries is not None and not is_canary(service, last.slot_key):
+        return None
+    others = (
+        t for t in view.tasks.by_service(service.id) if t.is_wanted and t.spec_version < service.spec_version
+    )
+    oldest = min(others, key=lambda task: task.spec_version, default=last)
+    return oldest if oldest.spec_version > last.spec_version else last
 
 
 def _spec_of(old: Task, version: ServiceVersion) -> ServiceSpec:

@@ -34,7 +34,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec
-from pyswarm.common.types.service import ServiceExtras
+from pyswarm.common.types.service import CANARY_LABEL, ServiceExtras
 from pyswarm.common.types.task import ContainerTraits
 from pyswarm.manager.monitoring.status.services import examine, service_problem
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
@@ -206,6 +206,18 @@ async def test_a_global_service_returns_from_a_reboot_as_it_was(site: Site) -> N
     await site.pause(spec_of("web:1", mode=mode), spec_of("crash", mode=mode))
     for old in site.user.wanted("web"):
         assert image_of(await site.replaced(old, reboot)) == "web:1"
+
+
+@pytest.mark.parametrize("labels", [{}, {CANARY_LABEL: "1"}], ids=["rolling", "canary"])
+async def test_a_returning_node_does_not_bring_back_a_replaced_release(site: Site, labels: dict[str, str]) -> None:
+    mode = ServiceMode(everywhere=GlobalService())
+    await site.create(spec_of("web:1", mode=mode))
+    away = site.user.wanted("web")[-1]
+    await drain(site.swarm, away)
+    await site.update(spec_of("web:2", mode=mode), wait_s=60)
+    await site.update(spec_of("crash", labels=labels, mode=mode))
+    assert site.user.status("web")[0] == "paused"
+    assert image_of(await site.replaced(away, reboot)) == "web:2"
 
 
 async def test_a_second_failed_release_does_not_bring_the_first_one_back(site: Site) -> None:
