@@ -162,8 +162,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "drained-all-at-once",
         "a node drained start-first is left by as many at once as updates replace",
         "_leave_drained",
-        "[: max(capacity - busy, 0)]:\n        if not planning.room.take():\n",
-        ":\n        if not planning.room.take():\n",
+        "[: max(capacity - busy, 0)]:\n        if not planning.room_for(",
+        ":\n        if not planning.room_for(",
         f"{NODE_PLANS}::test_tasks_leave_a_drained_node_one_by_one_once_replacements_run",
     ),
     safeguard(
@@ -251,8 +251,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "waits-for-a-place-in-vain",
         "what runs goes when the task beside it can have no other place",
         "_make_room",
-        "        if planning.room.is_short and slot.stop_to_make_room():\n",
-        "        if False:\n",
+        "if room.is_short and slot.version is version and slot.stop_to_make_room():\n",
+        "if False:\n",
         UPDATE_PLANS,
     ),
     safeguard(

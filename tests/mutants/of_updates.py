@@ -262,7 +262,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "no-place-beside",
         "a task without a place beside the one it replaces comes after it",
         "_replace_next_slots",
-        "        _replace(planning, slot, start_first=beside and planning.room.take())\n",
+        "        _replace(planning, slot, start_first=beside and planning.room_for(slot.version).take())\n",
         "        _replace(planning, slot, start_first=beside)\n",
         UPDATE_PLANS,
     ),

@@ -228,7 +228,7 @@ class Auditor(StoreLoop):
     def _may_be_updated(self, task: Task, others: list[Task]) -> bool:
         service = self.services[task.service_id]
         # With a maximum per node there may be no place for a task beside it.
-        alone = host_ports(task) or service.spec.task_template.placement.max_replicas
+        alone = host_ports(task) or versions_of(service).for_slot(task.slot_key).template.placement.max_replicas
         alone = alone or runs_database(service.spec, task)
         first = rollback.config_of(service).order == "start-first" and not alone
         return (

@@ -15,8 +15,7 @@ class ServiceCapacity:
     that are to run cannot get a node.
     """
 
-    def __init__(self, left: int | None = None) -> None:
-        self.left = left
+    left: int | None = None
 
     @property
     def is_short(self) -> bool:
@@ -44,15 +43,16 @@ class ServiceCapacity:
 
 def count_room(
     version: ServiceVersion, fitness: Fitness, nodes: Mapping[str, Node], wanted: Iterable[Task], created: int
-) -> ServiceCapacity:
-    """Returns how many more tasks of the version fit on the nodes under its maximum of replicas per node.
+) -> int | None:
+    """Returns how many more tasks of the version fit on the nodes under its maximum of replicas per node, or None
+    if the version has no such maximum.
 
     ``nodes`` are all nodes, ``wanted`` are the service's tasks that are to keep running, and ``created`` is the
     number of tasks that the plan creates.
     """
     limit = version.template.placement.max_replicas
     if not limit or version.spec.mode.is_global:
-        return ServiceCapacity()
+        return None
     taken = Counter(task.node_id for task in wanted if not task.status.state.ended)
     free = sum(max(limit - taken[node.id], 0) for node in nodes.values() if fitness.is_open(node))
-    return ServiceCapacity(free - taken[""] - created)
+    return free - taken[""] - created

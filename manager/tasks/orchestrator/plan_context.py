@@ -81,8 +81,9 @@ class PlanContext:
         #: The text that says which services new tasks are held for; empty if none.
         self.waits_for = self.update_waits_for if is_gated(service) else ""
         self.paused = False
-        #: How many more tasks fit under the service's maximum of replicas per node.
-        self.room = ServiceCapacity()
+        #: How many more tasks of each version fit under that version's maximum of replicas per node.
+        self._room = ServiceCapacity()
+        self._stable_room = self._room if stable is newest else ServiceCapacity()
         self.wake_at_s: float | None = None
 
     def wake_at(self, at_s: float) -> None:
@@ -92,6 +93,10 @@ class PlanContext:
     def fitness_for(self, version: ServiceVersion) -> Fitness:
         """Returns what judges nodes for the tasks of one of the service's ``versions``."""
         return self._fitness if version is self.versions.newest else self._stable_fitness
+
+    def room_for(self, version: ServiceVersion) -> ServiceCapacity:
+        """Returns what counts the room for further tasks of one of the service's ``versions``."""
+        return self._room if version is self.versions.newest else self._stable_room
 
     def is_clean(self, task: Task) -> bool:
         """Returns whether the task is up to date with the spec that its slot is to run.

@@ -119,8 +119,8 @@ def _finish_move(planning: PlanContext, slot: PlannedSlot) -> None:
 
 
 def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Counts how many more tasks fit under the service's maximum of replicas per node, and stores the count in
-    ``planning.room``. If too few fit, it plans the stop of old tasks whose replacements have no node.
+    """Counts how many more tasks fit under each version's maximum of replicas per node, and stores the counts in
+    ``planning``. If too few fit, it plans the stop of old tasks whose replacements have no node.
 
     Without the stops, new tasks that should run beside the tasks they replace would wait forever.
     """
@@ -131,11 +131,12 @@ def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
             if not task.replaces or task is not slot.successor:
                 wanted.append(task)
     created = sum(1 for slot in slots if slot.created is not None and not slot.created.replaces)
-    newest = planning.versions.newest
-    planning.room = count_room(newest, planning.fitness_for(newest), planning.nodes, wanted, created)
-    for slot in slots:
-        if planning.room.is_short and slot.stop_to_make_room():
-            planning.room.give()
+    for version in planning.versions.running:
+        room = planning.room_for(version)
+        room.left = count_room(version, planning.fitness_for(version), planning.nodes, wanted, created)
+        for slot in slots:
+            if room.is_short and slot.version is version and slot.stop_to_make_room():
+                room.give()
 
 
 def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
@@ -150,7 +151,7 @@ def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     busy = sum(1 for slot in slots if slot.leaving and not slot.waits_to_leave)
     capacity = config_of(planning.service).parallelism or len(waiting) + busy
     for slot in sorted(waiting, key=lambda s: s.order)[: max(capacity - busy, 0)]:
-        if not planning.room.take():
+        if not planning.room_for(slot.version).take():
             for task in list(slot.leaving):
                 slot.stop(task, f"{act.NODE_DRAINED} ({NO_ROOM})", planning.node_name(task))
         slot.create(act.NODE_DRAINED)

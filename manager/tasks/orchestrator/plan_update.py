@@ -209,7 +209,7 @@ def _replace_next_slots(
     due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
     for slot in due[: max(capacity, 0)]:
         beside = slot.is_running and config.order == "start-first" and not slot.must_run_alone
-        _replace(planning, slot, start_first=beside and planning.room.take())
+        _replace(planning, slot, start_first=beside and planning.room_for(slot.version).take())
 
 
 def _is_wait_text_outdated(planning: PlanContext) -> bool:

@@ -96,6 +96,18 @@ async def test_a_restart_replaces_a_stable_replica_whose_node_a_canary_has_fille
     assert user.service("web").awaits_promotion
 
 
+async def test_a_restart_makes_room_under_the_maximum_per_node_of_the_stable_version(user: User) -> None:
+    settings = {"replicas": 4, "update_config": replace(QUICK, order="start-first")}
+    await deploy(user, "v1", placement=Placement(max_replicas=1), **settings)
+    canary = user.wanted("web")[0]
+    await deploy(user, "v2", placement=Placement(constraints=(f"node.id=={canary.node_id}",)), **settings)
+    before = {task.id for task in user.wanted("web")}
+    await user.actions.restart("web", user.service("web").version.index)
+    await user.swarm.clock.advance(60)
+    assert not before & {task.id for task in user.wanted("web")}
+    assert user.service("web").awaits_promotion
+
+
 @pytest.mark.parametrize("how", ["promotion", "rollback"])
 async def test_the_networks_and_aliases_of_both_versions_exist_during_the_wait(user: User, how: str) -> None:
     old, shared, new = [await user.swarm.network(name) for name in ("old", "shared", "new")]
