@@ -207,6 +207,12 @@ class VersionWalk:
         wanted, placed = self._replicas()
         return wanted == placed
 
+    def _has_unplaced_sidecar(self) -> bool:
+        """Returns whether a task of ``web`` that must share a host with ``api`` finds none."""
+        view = self._world.store.view
+        tasks = view.tasks.by_service(view.services.find(WEB).id)
+        return any(task.is_wanted and task.lacks_node and task.spec.pyswarm.network_service for task in tasks)
+
     def _stable_ids(self) -> set[str]:
         return self._camera.take(WEB).ids_like(self._good.pictures[WEB].tasks[0])
 
@@ -278,7 +284,7 @@ class VersionWalk:
             self._fail("rule 2: a rollback would return to a version that was never promoted")
         for name, picture in pictures.items():
             # A slot's old task may still run while its successor fails, or finds no node.
-            is_fit = name == API or (self._is_sound and self._has_room())
+            is_fit = not self._has_unplaced_sidecar() if name == API else self._is_sound and self._has_room()
             is_whole = is_fit and len(picture.tasks) >= self._replicas(name)[0]
             at = self._whole_at.get(name)
             self._fail(*rules.problems(name, status, runs=len(picture.tasks), is_whole=is_whole, whole_at=at))
@@ -330,6 +336,9 @@ class VersionWalk:
         result = send()
         self._world.wait(_SETTLE_S)
         after, state = self._service(), self._update_state()
+        restarts, earlier_restarts = (each["Spec"]["TaskTemplate"]["ForceUpdate"] for each in (after, before))
+        if self._is_sound and rules.awaits_promotion(before) and restarts > earlier_restarts:
+            self._fail("rule 1: the deployment has restarted the service, because its canaries wait")
         is_undone = state.startswith("rollback") and after["UpdateStatus"] != before.get("UpdateStatus")
         if after["Spec"] == before["Spec"] and not is_undone and (not result.is_ok or self._pending):
             # The managers refuse some combinations, but Docker's client may have changed other services by then.
@@ -444,8 +453,11 @@ class VersionWalk:
                 return
             spec, picture = abandoned if name == WEB else {"Labels": {}}, self._camera.take(name)
             has_failed = result is not None and not result.is_ok
-            if has_failed and len(picture.tasks) > self._replicas(name)[1]:
-                # A replica keeps its task while no host is free for the earlier version's port.
+            is_unfinished = len(picture.ids_like(target.pictures[name].tasks[0])) < len(picture.tasks)
+            is_stalled = is_unfinished and name == WEB and self._waits_for_host()
+            if has_failed and (is_stalled or len(picture.tasks) > self._replicas(name)[1]):
+                # A replica keeps its task while no host is free for the earlier version's task, and so do the
+                # replicas whose turn comes later.
                 self._is_over = True
                 return
             self._fail(*rules.restored(name, target.pictures[name], picture, self._counts(name), spec))
