@@ -1,20 +1,19 @@
-"""The README's cluster by hand and its way in on new servers work as they are written.
+"""The README's cluster by hand and its way to production work as they are written.
 
 ``swarm create`` needs hosts with systemd: its line runs on hosts in memory, in
 ``tests/unit/cli/provision/test_commands.py``, and ``tests/systemd`` has real ones.
 """
 
 import re
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from support.cluster import Cluster
-from support.env import require_binary, require_root, wait_until
+from support.env import require_binary, require_root
 from support.lab import Lab
 from support.laptop import Laptop, ssh_access
-from support.pages import ROOT, commands, section
+from support.pages import ROOT, blocks, section
 from support.runbook import commands_of, missing_lines
 
 pytestmark = [pytest.mark.e2e, pytest.mark.main_job]
@@ -50,19 +49,17 @@ def test_a_cluster_is_formed_by_hand_and_scraped(by_hand: tuple[Cluster, str]) -
     assert f"\n{scraped}```" in README.read_text()
 
 
-def test_a_compose_project_is_deployed_from_a_laptop(by_hand: tuple[Cluster, str], tmp_path: Path) -> None:
-    """With the demo's project as the reader's own. ``test_shop.py`` has the shop, which takes minutes to build."""
-    lab = by_hand[0].lab
+def test_the_compose_file_is_deployed_from_a_laptop(by_hand: tuple[Cluster, str], tmp_path: Path) -> None:
+    require_binary("haproxy")
+    lab, text = by_hand[0].lab, section(README, "## To production")
     laptop = Laptop(lab, tmp_path / "laptop")
-    project = shutil.copytree(ROOT / "deploy/hits", laptop.home / "hits")
-    _create, up = commands(section(README, "### On new servers"))
+    (compose_file,), (session,) = blocks(text, "yaml"), blocks(text, "console")
+    project = laptop.home / "hello"
+    project.mkdir()
+    (project / "compose.yaml").write_text(compose_file)
     with ssh_access(laptop, "h1", tmp_path / "sshd"):
         laptop.env["PYSWARM_HOST"] = f"ssh://root@manager{lab.socket('h1')}"
-        printed = laptop.run("env", f"--chdir={project}", "pyswarm", *up, timeout_s=180).stdout
-    (address,) = set(re.findall(r"http://\S+:8081", printed))
-
-    def is_counted() -> bool:
-        answer = laptop.run("curl", "-fsS", "-m", "5", f"{address}/cgi-bin/hits", check=False).stdout
-        return bool(re.match(r"hit \d+, .* with a token of 20 bytes", answer))
-
-    wait_until(is_counted, 30, "the printed address answers")
+        for command in commands_of(f"```\n{session}```\n"):
+            line = command.line.replace("192.0.2.1", lab.ip("h2"))
+            printed = laptop.run("env", f"--chdir={project}", "bash", "-c", f"{line} 2>&1", timeout_s=180).stdout
+            assert not missing_lines(command.output, printed), printed

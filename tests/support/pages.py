@@ -17,11 +17,15 @@ _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 def section(page: Path, title: str) -> str:
-    """Returns the text under a heading, up to the next one of its level."""
+    """Returns the text under a heading, up to the next one of its level. A comment in a block of code is none."""
     level, text = title.partition(" ")[0], page.read_text()
     _, found, rest = text.partition(f"\n{title}\n")
     assert found, f"{page.name} has no heading {title}"
-    return re.split(rf"^#{{1,{len(level)}}} ", rest, maxsplit=1, flags=re.MULTILINE)[0]
+    for heading in re.finditer(rf"^#{{1,{len(level)}}} ", rest, re.MULTILINE):
+        before = rest[: heading.start()]
+        if before.count("```") % 2 == 0:
+            return before
+    return rest
 
 
 def anchors(page: Path) -> set[str]:

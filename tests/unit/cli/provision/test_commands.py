@@ -58,7 +58,7 @@ def test_the_first_hosts_become_managers_and_the_others_workers(
 
 
 def test_the_readmes_command_makes_the_swarm_that_it_describes(hosts: list[FakeHost], swarm: FakeSwarm) -> None:
-    argv = next(commands(section(ROOT / "README.md", "### On new servers")))
+    argv = next(commands(section(ROOT / "README.md", "## To production")))
     assert argv[:2] == ["swarm", "create"]
     create.create.main(argv[2:], standalone_mode=False)
     assert [each.role for each in hosts] == ["manager"] * 3 + [""] * 2
