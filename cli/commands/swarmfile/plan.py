@@ -20,7 +20,7 @@ from pyswarm.cli.commands.swarmfile.settings import FIXED_SETTINGS
 from pyswarm.cli.commands.swarmfile.state import DEFAULTS, GRANTS, SwarmState
 from pyswarm.cli.commands.swarmfile.values import STORED, Entry, Missing
 from pyswarm.cli.composefile.syntax.value import ComposeError
-from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_line, differences
+from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_lines, differences
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.errors import InvalidArgument
@@ -65,7 +65,7 @@ class Change(NamedTuple):
         is_read_only = self.present is None and (self.wanted or {}).get("read_only")
         mode = ": read-only, as it holds another swarm's backups" if is_read_only else ""
         yield f"{'+' if self.present is None else sign} {self.title}{mode}"
-        yield from map(difference_line, self.differences)
+        yield from difference_lines(self.differences)
         if self.has_new_content:
             yield "    ~ new content"
 

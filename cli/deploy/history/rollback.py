@@ -13,7 +13,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.applying.stopping import start_services
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.history.lock import HeldProjectLock, project_path
-from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_line, differences
+from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_lines, differences
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.types import ServiceSpec
@@ -46,7 +46,7 @@ def plan_lines(plan: RollbackPlan) -> Iterator[str]:
             remarks.append("it is meant to end, and does not run again")
         remark = f": {'; '.join(remarks)}" if remarks else ""
         yield f"{'+' if step.present is None else '~'} service {step.wanted.name}{remark}"
-        yield from map(difference_line, _differences(step))
+        yield from difference_lines(_differences(step))
         yield from (f"    ~ {reason}" for reason in step.reasons)
         if step.present is not None and step.present.image == step.wanted.image and step.has_other_image:
             yield f"    ~ earlier build of {step.wanted.image}"

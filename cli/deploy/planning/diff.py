@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from pyswarm.cli.deploy.planning.plan import ProjectPlan
-from pyswarm.cli.deploy.planning.spec_diff import difference_line
+from pyswarm.cli.deploy.planning.spec_diff import added_values, difference_lines
 from pyswarm.cli.shared.errors import ReportedError
 from pyswarm.cli.shared.output import emit_lines
 
@@ -38,6 +38,8 @@ def plan_lines(plan: ProjectPlan, started: Iterable[str]) -> Iterator[str]:
     for name, change in sorted(plan.services.items()):
         note = ": remove and create, as a mode cannot be changed" if change.action == "replace" else ""
         yield f"{'+' if change.action == 'create' else '~'} service {name}{note}"
-        yield from map(difference_line, change.differences)
+        yield from difference_lines(
+            added_values(change.request.spec) if change.action == "create" else change.differences
+        )
         yield from (f"    ~ {reason}" for reason in change.reasons)
     yield from (f"~ service {name}: start" for name in started)

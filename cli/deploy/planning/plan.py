@@ -604,7 +604,7 @@ def service_change(
         return ServiceChange("replace", request, found, [], is_new)
     outdated = contents.outdated_in(service["Spec"])
     reasons = [f"new content of {kind} {file}" for kind, file in outdated]
-    if is_rebuilt:
+    if is_rebuilt and image_of(request.spec) == image_of(service["Spec"]):
         reasons.append(f"new build of {image_of(request.spec)}")
     return ServiceChange("update", request, found, reasons, is_new, has_new_content=bool(outdated))
 

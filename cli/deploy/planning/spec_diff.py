@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -13,6 +13,7 @@ from msgspec.structs import astuple
 from pyswarm.cli.shared.json_objects import JsonObject, object_at
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 from pyswarm.cli.specs.mode import mode_of
+from pyswarm.common.docker.labels import IMAGE_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import ServiceSpec
 
 if TYPE_CHECKING:
@@ -28,6 +29,8 @@ _KEYED = {
 _UNORDERED = ("CapabilityAdd", "CapabilityDrop", "Groups")
 #: The parts of a field's path in Docker's API that tell users nothing, and are not shown.
 _LEFT_OUT = ("TaskTemplate", "ContainerSpec", "EndpointSpec", "Pyswarm")
+#: The values that follow from a service's name and image, and are not shown for a new service.
+_IMPLIED = (STACK_LABEL, PROJECT_LABEL, "Platforms")
 
 
 class Difference(NamedTuple):
@@ -59,7 +62,25 @@ def differences(
     ]
 
 
-def difference_line(difference: Difference) -> str:
+def added_values(spec: ServiceSpecJson) -> list[Difference]:
+    """Returns the values that a new service gets, apart from defaults and ``_IMPLIED``. The image comes first."""
+    added = [
+        Difference(".".join(_shown(path)), None, text)
+        for path, text in _values((), _canonical(spec, {}))
+        if path != ("Name",) and path[-1] not in _IMPLIED
+    ]
+    return sorted(added, key=lambda difference: (difference.path != "Image", difference.path))
+
+
+def difference_lines(found: Sequence[Difference]) -> list[str]:
+    """Returns the lines that show one object's differences in a diff. The label in which a stack repeats a
+    service's image gets no line if the image has one.
+    """
+    has_image = any(difference.path == "Image" for difference in found)
+    return [_line(each) for each in found if not (has_image and each.path == f"Labels.{IMAGE_LABEL}")]
+
+
+def _line(difference: Difference) -> str:
     """Returns the indented line that shows a difference in a diff: ``+`` for an added, ``-`` for a removed and
     ``~`` for a changed value.
     """

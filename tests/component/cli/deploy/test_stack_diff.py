@@ -140,3 +140,26 @@ async def test_a_diff_changes_nothing_and_shows_no_content(swarm: ComposeSwarm) 
     assert "rotated" not in said
     assert "- service app_agent\n" in await diff(swarm, "--prune", code=1)
     assert (len(swarm.store.view.secrets), len(swarm.store.view.services)) == (1, 4)
+
+
+async def test_a_new_service_is_shown_with_its_values_and_an_image_is_shown_once(swarm: ComposeSwarm) -> None:
+    web = {"image": "web:1", "environment": {"MODE": "live"}, "ports": ["8080:80"], "deploy": {"replicas": 2}}
+    swarm.write({"web": web})
+    assert (await diff(swarm, code=1)).splitlines() == [
+        "+ network app_default",
+        "+ service app_web",
+        "    + Image: web:1",
+        "    + Env.MODE: live",
+        "    + Mode: replicated",
+        "    + Networks.app_default.Aliases: web",
+        "    + Networks.app_default.Target: app_default",
+        "    + Ports: 8080:80",
+        "    + Replicas: 2",
+    ]
+    await swarm.pyswarm("stack", "deploy", *FILE, "app")
+    swarm.write({"web": {**web, "image": "web:2"}})
+    assert await diff(swarm, code=1) == "~ service app_web\n    ~ Image: web:1 -> web:2\n"
+
+    # The label alone differs, and a deployment would change it.
+    await swarm.pyswarm("service", "update", "-d", "--no-resolve-image", "--image", "web:2", "app_web")
+    assert await diff(swarm, code=1) == "~ service app_web\n    ~ Labels.com.docker.stack.image: web:1 -> web:2\n"
