@@ -15,11 +15,25 @@ from pyswarm.common.text import escaped
 from pyswarm.common.version import VERSION
 
 _HELP = {"help_option_names": ["--help"]}
+_CREATE_EXAMPLE = "create root@192.0.2.1 root@192.0.2.2 root@192.0.2.3"
 
 
 def _group(name: str, text: str, example: str, entries: dict[str, LazyCommand]) -> LazyGroup:
-    epilog = f"\b\nExample:\n  pyswarm {name} {example}"
-    return LazyGroup(name, entries=entries, help=text, epilog=epilog, context_settings=_HELP, no_args_is_help=True)
+    return LazyGroup(
+        name,
+        entries=entries,
+        headings=_HEADINGS.get(name),
+        help=text,
+        epilog=f"\b\nExample:\n  pyswarm {name} {example}",
+        context_settings=_HELP,
+        no_args_is_help=True,
+    )
+
+
+def _for_stack(entry: LazyCommand) -> LazyCommand:
+    """Returns the entry of ``stack`` for a command of ``compose`` that needs no file."""
+    text = entry.help.replace("project", "stack")
+    return LazyCommand("commands.compose.stack_twins", "twin_of", text, arguments=(entry,))
 
 
 _SWARM = {
@@ -192,8 +206,70 @@ _NOTIFY = {
     "silence": LazyCommand("commands.notify", "silence", "Announce no problem for some time"),
     "test": LazyCommand("commands.notify", "test", "Send a test message from the leader"),
 }
+#: The commands of a project that need no file. ``stack`` has them too. ``down``, ``ls``, ``ps`` and ``rm`` are not
+#: among them, because Docker gives these words their meanings in ``stack``.
+_COMPOSE_AND_STACK = {
+    "backup": LazyCommand("commands.compose.data", "backup", "Back up all data of the project"),
+    "cp": LazyCommand(
+        "commands.compose.containers.cp", "cp", "Copy files between a service's tasks and this host"
+    ),
+    "drill": LazyCommand(
+        "commands.compose.drill", "drill", "Test the backups by starting a sealed copy from them"
+    ),
+    "events": LazyCommand(
+        "commands.compose.containers.events", "events", "Show the events of the project's tasks"
+    ),
+    "exec": LazyCommand("commands.compose.exec", "run", "Execute a command in a running task"),
+    "history": LazyCommand("commands.compose.history", "history", "List the project's last deployments"),
+    "images": LazyCommand(
+        "commands.compose.containers.images", "images", "List the images of the project's tasks"
+    ),
+    "kill": LazyCommand("commands.compose.lifecycle.stop", "kill", "Kill services, or send them a signal"),
+    "logs": LazyCommand("commands.compose.logs", "logs", "Show the output of the services"),
+    "port": LazyCommand(
+        "commands.compose.containers.port", "port", "Print the address at which a port is published"
+    ),
+    "promote": LazyCommand(
+        "commands.compose.lifecycle.promote", "promote", "Give the version of the canaries to all replicas"
+    ),
+    "restart": LazyCommand("commands.compose.lifecycle.start", "restart", "Replace the tasks of services"),
+    "restore": LazyCommand("commands.compose.data", "restore", "Put backups in place of all data of the project"),
+    "rollback": LazyCommand("commands.compose.history", "rollback", "Return to an earlier deployment"),
+    "start": LazyCommand("commands.compose.lifecycle.start", "start", "Start stopped services"),
+    "stats": LazyCommand(
+        "commands.compose.containers.usage", "stats", "Display the resource usage of the project's tasks"
+    ),
+    "stop": LazyCommand("commands.compose.lifecycle.stop", "stop", "Stop services, and keep their data"),
+    "top": LazyCommand("commands.compose.containers.usage", "top", "Display the running processes"),
+    "update": LazyCommand(
+        "commands.compose.update", "update", "Deploy the images that 'drill --pull' has rehearsed"
+    ),
+    "wait": LazyCommand(
+        "commands.compose.lifecycle.wait", "wait", "Wait until services exit, and exit with their code"
+    ),
+}
+_COMPOSE = {
+    **_COMPOSE_AND_STACK,
+    "build": LazyCommand("commands.compose.build", "build", "Build the services' images on a manager"),
+    "config": LazyCommand(
+        "commands.compose.config", "config", "Parse, resolve and print the project in canonical form"
+    ),
+    "diff": LazyCommand("commands.compose.diff", "diff", "Show what 'up' would change"),
+    "down": LazyCommand(
+        "commands.compose.down", "down", "Remove the project's services, networks, secrets and configs"
+    ),
+    "ls": LazyCommand("commands.compose.ls", "ls", "List Compose projects"),
+    "ps": LazyCommand("commands.compose.ps", "ps", "List the project's tasks"),
+    "pull": LazyCommand("commands.compose.lifecycle.pull", "pull", "Look up newer images, for the next 'up'"),
+    "rm": LazyCommand("commands.compose.lifecycle.rm", "rm", "Remove stopped services"),
+    "run": LazyCommand("commands.compose.run", "run", "Run a one-off command as a job"),
+    "up": LazyCommand(
+        "commands.compose.up", "up", "Create or update the services, and wait until they are healthy"
+    ),
+    "version": LazyCommand("commands.compose.version", "version", "Show the version"),
+}
 _STACK = {
-    "backup": LazyCommand("commands.compose.stack_twins", "backup", "Back up all data of the stack"),
+    **{name: _for_stack(entry) for name, entry in _COMPOSE_AND_STACK.items()},
     "config": LazyCommand(
         "commands.stack.commands", "config", "Outputs the final config file, after doing merges and interpolations"
     ),
@@ -201,24 +277,10 @@ _STACK = {
         "commands.stack.deploy", "deploy", "Deploy a new stack or update an existing stack", "up"
     ),
     "diff": LazyCommand("commands.stack.diff", "diff", "Show what 'deploy' would change"),
-    "drill": LazyCommand(
-        "commands.compose.stack_twins", "drill", "Test the backups by starting a sealed copy from them"
-    ),
-    "history": LazyCommand("commands.compose.stack_twins", "history", "List the stack's last deployments"),
     "ls": LazyCommand("commands.stack.commands", "ls", "List stacks", "list"),
-    "promote": LazyCommand(
-        "commands.compose.stack_twins", "promote", "Give the version of the canaries to all replicas"
-    ),
     "ps": LazyCommand("commands.stack.commands", "ps", "List the tasks in the stack"),
-    "restore": LazyCommand(
-        "commands.compose.stack_twins", "restore", "Put backups in place of all data of the stack"
-    ),
     "rm": LazyCommand("commands.stack.rm", "rm", "Remove one or more stacks", "remove down"),
-    "rollback": LazyCommand("commands.compose.stack_twins", "rollback", "Return to an earlier deployment"),
     "services": LazyCommand("commands.stack.commands", "services", "List the services in the stack"),
-    "update": LazyCommand(
-        "commands.compose.stack_twins", "update", "Deploy the images that 'drill --pull' has rehearsed"
-    ),
 }
 _USER = {
     "ca": LazyCommand("commands.user", "ca", "Display or rotate the users' CA"),
@@ -227,29 +289,93 @@ _USER = {
     "rm": LazyCommand("commands.user", "rm", "Remove one or more users", "remove"),
     "update": LazyCommand("commands.user", "update", "Change a user's permissions, or renew the certificate"),
 }
+_UNGROUPED = {
+    "dashboard": LazyCommand("dashboard.command", "dashboard", "Show the swarm in a web browser"),
+    "doctor": LazyCommand("commands.doctor", "doctor", "Diagnose problems on this host"),
+    "events": LazyCommand("commands.events", "events", "Follow the events of the swarm and of this host's engine"),
+    "info": LazyCommand("commands.system", "info", "Display system-wide information"),
+    "help": LazyCommand("commands.help", "show_help", "Show help for a command"),
+    "login": LazyCommand("commands.login", "login", "Log the swarm in to a registry"),
+    "logout": LazyCommand("commands.login", "logout", "Log the swarm out of a registry"),
+    "status": LazyCommand("commands.status", "status", "Show what is broken in the swarm, and what to do"),
+    "support": LazyCommand("commands.support.command", "support", "Write an archive for a bug report"),
+    "timeline": LazyCommand("commands.timeline", "timeline", "Show what has happened in the swarm"),
+    "version": LazyCommand("commands.system", "version", "Show the version information"),
+}
+#: The headings in the help of each group with more than ten commands.
+_HEADINGS = {
+    "pyswarm": {
+        "Applications": "compose stack service task image secret config network domain",
+        "Data": "volume backup operation",
+        "Hosts and access": "swarm node context user login logout",
+        "Monitoring": "status dashboard timeline events notify doctor support",
+    },
+    "compose": {
+        "Common commands": "up ps logs exec down",
+        "Deployments": "config diff build pull history rollback promote update",
+        "Data": "backup restore drill",
+        "Starting and stopping": "start stop restart kill rm run wait",
+        "Inspecting": "ls top stats events images port cp",
+    },
+    "stack": {
+        "Common commands": "deploy ps services logs exec rm",
+        "Deployments": "config diff history rollback promote update",
+        "Data": "backup restore drill",
+        "Starting and stopping": "start stop restart kill wait",
+        "Inspecting": "ls top stats events images port cp",
+    },
+    "service": {
+        "Common commands": "create ls ps logs exec rm",
+        "Updates": "update scale rollback promote",
+        "Inspecting": "why inspect top stats cp port-forward",
+    },
+    "swarm": {
+        "Common commands": "create upgrade update rebalance",
+        "Setting up hosts by hand": "init join join-token leave advertise",
+        "Saving and rebuilding": "backup restore export diff apply",
+        "Security": "ca unlock unlock-key",
+    },
+    "node": {
+        "Common commands": "ls ps inspect add update rm",
+        "Maintenance and failures": "reboot failover readmit",
+        "Managers": "promote demote",
+    },
+    "network": {
+        "Common commands": "create ls inspect connect disconnect rm prune",
+        "Isolation": "update refused",
+        "Troubleshooting": "check capture",
+    },
+    "volume": {
+        "Common commands": "ls inspect update backup rm prune",
+        "Bringing data back": "restore undelete restore-unsent",
+        "Changing the node": "move failover adopt",
+    },
+}
+_START_HERE = {
+    "swarm create": _SWARM["create"].help,
+    "compose up": "Deploy the Compose project in this directory",
+    **{f"compose {name}": _COMPOSE[name].help for name in ("ps", "logs", "exec", "rollback", "restore")},
+    **{name: _UNGROUPED[name].help for name in ("status", "dashboard")},
+    "node failover": _NODE["failover"].help,
+}
 
 
 @click.group(
     "pyswarm",
     cls=LazyGroup,
     entries={
-        "compose": LazyCommand("commands.compose.group", "compose", "Run Compose projects on the swarm"),
-        "dashboard": LazyCommand("dashboard.command", "dashboard", "Show the swarm in a web browser"),
-        "doctor": LazyCommand("commands.doctor", "doctor", "Diagnose problems on this host"),
-        "events": LazyCommand(
-            "commands.events", "events", "Get real time events from the swarm and from this host's engine"
+        "compose": LazyCommand(
+            "commands.compose.group",
+            "compose_group",
+            "Run Compose projects on the swarm",
+            arguments=(_COMPOSE, _HEADINGS["compose"]),
         ),
-        "info": LazyCommand("commands.system", "info", "Display system-wide information"),
-        "help": LazyCommand("commands.help", "show_help", "Show help for a command"),
-        "login": LazyCommand("commands.login", "login", "Log the swarm in to a registry"),
-        "logout": LazyCommand("commands.login", "logout", "Log the swarm out of a registry"),
-        "status": LazyCommand("commands.status", "status", "Show what is broken in the swarm, and what to do"),
-        "support": LazyCommand("commands.support.command", "support", "Write an archive for a bug report"),
-        "timeline": LazyCommand("commands.timeline", "timeline", "Show what has happened in the swarm"),
-        "version": LazyCommand("commands.system", "version", "Show the version information"),
+        **_UNGROUPED,
     },
+    headings=_HEADINGS["pyswarm"],
+    start_here=_START_HERE,
     context_settings=_HELP,
-    epilog="\b\nExample:\n  pyswarm swarm init --advertise-addr 192.0.2.1",
+    epilog=f"\b\nExample:\n  pyswarm swarm {_CREATE_EXAMPLE}\n  pyswarm compose up",
 )
 @click.version_option(VERSION, "-v", "--version", message="%(prog)s %(version)s")
 @click.option("-H", "--host", metavar="URL", help="unix://PATH, tcp://HOST:PORT or ssh://USER@HOST [DOCKER_HOST]")
@@ -264,22 +390,37 @@ def root(**_flags: object) -> None:
 
 
 for _name, _text, _example, _entries in (
-    ("backup", "Manage backups of volumes", "ls", _BACKUP),
-    ("config", "Manage configs", "create nginx.conf ./nginx.conf", _CONFIG),
-    ("context", "Manage contexts", "use production", _CONTEXT),
-    ("domain", "Manage the domains of services", "ls", _DOMAIN),
-    ("image", "Manage images of all nodes", "push shop:1", _IMAGE),
-    ("network", "Manage networks", "create -d overlay app", _NETWORK),
-    ("node", "Manage swarm nodes", "ls", _NODE),
-    ("notify", "Manage notifications", "add ops ntfys://ntfy.example.org/ops", _NOTIFY),
-    ("operation", "Manage long operations on volumes", "ls", _OPERATION),
-    ("secret", "Manage secrets", "create password ./password.txt", _SECRET),
-    ("service", "Manage services", "create --name web --replicas 6 busybox:latest httpd -f", _SERVICE),
-    ("stack", "Manage Swarm stacks", "deploy -c stack.yml app", _STACK),
-    ("task", "Manage tasks", "inspect web.3", _TASK),
-    ("swarm", "Manage the swarm", "init --advertise-addr 192.0.2.1", _SWARM),
-    ("user", "Manage users of the API over TCP", "create ann --role operator --stack shop", _USER),
-    ("volume", "Manage volumes of all nodes", "ls", _VOLUME),
+    ("backup", "List, verify and download backups, and choose their stores", "ls", _BACKUP),
+    ("config", "Store configuration files for services", "create nginx.conf ./nginx.conf", _CONFIG),
+    ("context", "Choose the swarm that this client talks to", "use production", _CONTEXT),
+    ("domain", "List the domains of services, and renew their certificates", "ls", _DOMAIN),
+    ("image", "List, send and prune the images of all nodes", "push shop:1", _IMAGE),
+    ("network", "Create, isolate and check networks", "create -d overlay app", _NETWORK),
+    ("node", "Add, drain, reboot and remove hosts", "ls", _NODE),
+    (
+        "notify",
+        "Send the swarm's problems to chat, mail or a URL",
+        "add ops ntfys://ntfy.example.org/ops",
+        _NOTIFY,
+    ),
+    ("operation", "Follow or cancel long operations on volumes", "ls", _OPERATION),
+    ("secret", "Store and rotate passwords and keys for services", "create password ./password.txt", _SECRET),
+    (
+        "service",
+        "Run single services, without a file",
+        "create --name web --replicas 6 busybox:latest httpd -f",
+        _SERVICE,
+    ),
+    ("stack", "Run stacks from the files of Docker Swarm", "deploy -c stack.yml app", _STACK),
+    ("task", "Inspect the tasks of services", "inspect web.3", _TASK),
+    (
+        "swarm",
+        "Create, configure, upgrade and back up the swarm",
+        _CREATE_EXAMPLE,
+        _SWARM,
+    ),
+    ("user", "Give users access to the API over TCP", "create ann --role operator --stack shop", _USER),
+    ("volume", "List, move, back up and restore the volumes of all nodes", "ls", _VOLUME),
 ):
     root.add_command(_group(_name, _text, _example, _entries))
 

@@ -17,6 +17,8 @@ from manual.labels import labels_page
 
 from pyswarm.cli.composefile.cluster.differences import API_DIFFERENCES, DIFFERENCES, Difference
 from pyswarm.cli.main import root
+from pyswarm.cli.parsing.base import LazyGroup
+from pyswarm.cli.parsing.similar_commands import similar_commands
 
 _ROOT = Path(__file__).resolve().parents[1]
 PAGES_DIR = _ROOT / "docs/reference/commands"
@@ -98,19 +100,24 @@ def _name(ctx: click.Context) -> str:
     return ctx.command_path.removeprefix("pyswarm ")
 
 
-def _contents(links: Iterable[tuple[click.Context, str]]) -> str:
-    rows = (
-        (f"[`{_name(ctx)}`]({target})", ctx.command.get_short_help_str(200).rstrip(".")) for ctx, target in links
-    )
-    return _table("Command", rows)
+def _link(path: str) -> str:
+    """Returns a link to the description of a command, which is given by its words after ``pyswarm``."""
+    first, anchor = path.split()[0], "#" + path.replace(" ", "-")
+    if not isinstance(root.get_command(click.Context(root), first), click.Group):
+        return f"[`{path}`](pyswarm.md{anchor})"
+    return f"[`{path}`]({first}.md{'' if path == first else anchor})"
 
 
-def _anchor(ctx: click.Context) -> str:
-    return "#" + _name(ctx).replace(" ", "-")
+def _contents(ctx: click.Context) -> Iterator[str]:
+    """Yields a table for each list of commands in a group's help."""
+    if isinstance(ctx.command, LazyGroup):
+        for heading, rows in ctx.command.sections().items():
+            words = ctx.command_path.split()[1:]
+            yield _table(heading, ((_link(" ".join([*words, name])), text) for name, text in rows.items()))
 
 
 def _help(ctx: click.Context) -> Iterator[str]:
-    """Yields the paragraphs about one command: usage, description, example and options."""
+    """Yields the paragraphs about one command: usage, description, example, options and similar commands."""
     command = ctx.command
     yield _code(" ".join([ctx.command_path, *command.collect_usage_pieces(ctx)]))
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
@@ -123,6 +130,8 @@ def _help(ctx: click.Context) -> Iterator[str]:
     command.format_options(ctx, options)
     for heading, rows in options.by_heading.items():
         yield _option_table(heading, rows)
+    if similar := similar_commands(ctx):
+        yield f"See also {', '.join(map(_link, similar))}."
 
 
 def _sections(commands: Iterable[click.Context]) -> Iterator[str]:
@@ -133,8 +142,9 @@ def _sections(commands: Iterable[click.Context]) -> Iterator[str]:
 
 
 def _page(ctx: click.Context, commands: list[click.Context]) -> list[str]:
-    contents = _contents((each, _anchor(each)) for each in commands)
-    return [f"# {ctx.command_path}", *_help(ctx), contents, *_sections(commands)]
+    # The contents of ``pyswarm`` itself are on the first page.
+    contents = [] if ctx.parent is None else _contents(ctx)
+    return [f"# {ctx.command_path}", *_help(ctx), *contents, *_sections(commands)]
 
 
 def _daemon_page() -> list[str]:
@@ -157,12 +167,11 @@ def pages() -> dict[str, str]:
     top = click.Context(root, info_name="pyswarm")
     commands = list(_children(top))
     groups = [ctx for ctx in commands if isinstance(ctx.command, click.Group)]
-    links = ((ctx, f"{_name(ctx)}.md" if ctx in groups else f"pyswarm.md{_anchor(ctx)}") for ctx in commands)
     paragraphs = {
         "README": [
             "# Commands",
             _INTRODUCTION,
-            _contents(links),
+            *_contents(top),
             "See also the [global options](pyswarm.md), and those of the daemon, [`pyswarmd`](pyswarmd.md).",
         ],
         "pyswarm": _page(top, [ctx for ctx in commands if ctx not in groups]),

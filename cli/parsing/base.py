@@ -26,13 +26,21 @@ Function = Callable[..., Any]
 
 class LazyCommand(NamedTuple):
     """Describes a command without importing it: its module below ``pyswarm.cli``, its name in that module, its
-    one-line help, and its aliases separated by spaces.
+    one-line help, and its aliases separated by spaces. With ``arguments``, the name is that of a function which
+    makes the command from them.
     """
 
     module: str
     name: str
     help: str
     alias: str = ""
+    arguments: tuple[object, ...] = ()
+
+    def load(self) -> click.Command:
+        """Imports and returns the command."""
+        found = getattr(importlib.import_module(f"pyswarm.cli.{self.module}"), self.name)
+        loaded: click.Command = found(*self.arguments) if self.arguments else found
+        return loaded
 
 
 class _WithSwitchValues(click.Command):
@@ -106,11 +114,23 @@ def parse_switch(value: str) -> bool:
 class LazyGroup(_WithSwitchValues, click.Group):
     """A command group that lists its commands and their help from ``entries``, and imports a command only when it
     is used.
+
+    ``headings`` maps each heading of the help to the space-separated names of its commands. ``start_here`` has the
+    commands with which the help begins, by their words after the group's, each with a one-line help.
     """
 
-    def __init__(self, *args: Any, entries: dict[str, LazyCommand] | None = None, **kwargs: Any) -> None:
+    def __init__(
+        self,
+        *args: Any,
+        entries: Mapping[str, LazyCommand],
+        headings: Mapping[str, str] | None = None,
+        start_here: Mapping[str, str] | None = None,
+        **kwargs: Any,
+    ) -> None:
         super().__init__(*args, **kwargs)
-        self._entries = entries or {}
+        self._entries = entries
+        self._headings = headings or {}
+        self._start_here = start_here or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return [*super().list_commands(ctx), *self._entries]
@@ -118,8 +138,7 @@ class LazyGroup(_WithSwitchValues, click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         for name, entry in self._entries.items():
             if cmd_name in (name, *entry.alias.split()):
-                command = getattr(importlib.import_module(f"pyswarm.cli.{entry.module}"), entry.name)
-                return command if isinstance(command, click.Command) else None
+                return entry.load()
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(
@@ -136,18 +155,32 @@ class LazyGroup(_WithSwitchValues, click.Group):
         nearest = " or ".join(f"'{name}'" for name in nearest_words(typed, [*self.list_commands(ctx), *aliases]))
         return f" Did you mean {nearest}?" if nearest else ""
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        rows = [(name, entry.help) for name, entry in self._entries.items()]
-        for name, command in self.commands.items():
-            rows.append((name, command.get_short_help_str(80)))
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+    def sections(self) -> dict[str, Mapping[str, str]]:
+        """Returns the help's lists of commands by their headings. Each has the one-line helps by the commands'
+        names. The commands that no heading names come last.
+        """
+        rest = {name: entry.help for name, entry in self._entries.items()}
+        rest |= {name: command.get_short_help_str(80) for name, command in self.commands.items()}
+        sections = {"Start here": self._start_here}
+        for heading, names in self._headings.items():
+            sections[heading] = {name: rest.pop(name) for name in names.split()}
+        sections["Other commands" if self._headings else "Commands"] = rest
+        return {heading: rows for heading, rows in sections.items() if rows}
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Lists the commands before the options, as Docker's help does."""
+        sections = self.sections()
+        width = max(len(name) for rows in sections.values() for name in rows)
+        for heading, rows in sections.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), text) for name, text in rows.items()])
+        click.Command.format_options(self, ctx, formatter)
 
 
 class Command(_WithSwitchValues):
-    """A click command whose help ends with an example, and may group its options under headings. It also enables
-    shell completion of arguments that name existing objects, such as services. ``option_groups`` maps each heading
-    to space-separated patterns of option names.
+    """A click command whose help ends with an example and with the commands that it is easily taken for, and may
+    group its options under headings. It also enables shell completion of arguments that name existing objects,
+    such as services. ``option_groups`` maps each heading to space-separated patterns of option names.
     """
 
     def __init__(
@@ -179,10 +212,24 @@ class Command(_WithSwitchValues):
         return "Options"
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        # Imported here, as only the help needs it.
+        from pyswarm.cli.parsing.similar_commands import similar_commands
+
         formatter.write_paragraph()
         with formatter.section("Example"):
             for line in self.example.splitlines():
                 formatter.write(" " * formatter.current_indent + line + "\n")
+        if similar := similar_commands(ctx):
+            with formatter.section("See also"):
+                formatter.write_dl(list(similar.items()))
+
+    def with_operand(self, words: list[str], operand: str) -> list[str]:
+        """Returns the words of a call of this command, with a further operand before their first one."""
+        options = {opt: param for param in self.params if isinstance(param, click.Option) for opt in param.opts}
+        position = 0
+        while position < len(words) and words[position].startswith("-"):
+            position += 2 if self._takes_next_word(options, words[position]) else 1
+        return [*words[:position], operand, *words[position:]]
 
 
 def _long_name(param: click.Parameter) -> str:

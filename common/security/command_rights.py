@@ -46,7 +46,7 @@ ROLES = {
                 "compose rollback",
                 "compose update",
             ),
-            *("stack backup", "stack drill", "stack restore", "stack rollback", "stack update"),
+            *("stack backup", "stack drill", "stack restore", "stack rollback", "stack start", "stack update"),
             *("compose start", "compose stop", "compose up", "config update", "domain release", "domain renew"),
             *("operation cancel", "secret update", "service rm", "service rollback", "service scale"),
             *("service update", "volume backup", "volume failover", "volume restore", "volume restore-unsent"),

@@ -158,7 +158,8 @@ def _confirm_if_in_set(client: Client, node: str, name: str, *, force: bool) -> 
         return
     warning = (
         f"{name} forms a set with {', '.join(others)}, which this command leaves unchanged. A database may not "
-        "start from volumes of different moments; 'pyswarm compose restore' restores a project's data together"
+        "start from volumes of different moments; 'pyswarm compose restore' and 'pyswarm stack restore' restore "
+        "all data together"
     )
     warn(None, [escaped(warning)])
     if not force and _has_terminal() and not is_confirmed(client):

@@ -36,7 +36,7 @@ def run(
     index: int | None,
     privileged: bool,
 ) -> None:
-    """Execute a command in a task of a service, on any node. After 'up -d', it waits for the new task."""
+    """Execute a command in a task of a service, on any node. During an update, it waits for a new task."""
     _, tasks = new_tasks(client, service, index)
     process = Process(words, environment(env), user, workdir, privileged)
     running = [RunningTask.of(task) for task in tasks]

@@ -13,8 +13,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.project import project_name
-from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.deploy.current.deployed import deployed_services
+from pyswarm.cli.deploy.current.deployed import deployed_name, deployed_services
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
@@ -68,10 +67,11 @@ def logs(
         *((name, value) for name, value in (("since", since), ("until", until), ("tail", tail)) if value),
     ]
     if since:
+        present = {service["Spec"]["Name"] for service in services.values()}
         query += [
             ("saved", "1"),
             ("stack", project),
-            *(("removed", service_name(project, name)) for name in names),
+            *(("removed", deployed_name(project, name, present)) for name in names),
         ]
     is_colored = not (no_color or os.environ.get("NO_COLOR")) and sys.stdout.isatty()
     with closing(Client(client.host)) as streaming:
@@ -85,9 +85,10 @@ def logs(
 
 def _existing(client: Client, project: str, names: Sequence[str]) -> dict[str, Service]:
     """Returns those of the named services that exist, or else all of the project's, by their short names."""
-    found = {s["Spec"]["Name"].removeprefix(f"{project}_"): s for s in listed(client, "services", project)}
-    keys = {name: service_name(project, name).removeprefix(f"{project}_") for name in names or sorted(found)}
-    return {name: found[key] for name, key in keys.items() if key in found}
+    found = {service["Spec"]["Name"]: service for service in listed(client, "services", project)}
+    if not names:
+        return {name.removeprefix(f"{project}_"): found[name] for name in sorted(found)}
+    return {key: found[name] for key in names if (name := deployed_name(project, key, found)) in found}
 
 
 class _Prefixes:

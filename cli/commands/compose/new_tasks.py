@@ -12,12 +12,12 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_if_any, project_name
-from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.deploy.current.deployed import deployed_services
+from pyswarm.cli.deploy.current.deployed import deployed_name, find_services
 from pyswarm.cli.deploy.current.sidecars import owner_of, why_blocked
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import awaited_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
+from pyswarm.cli.parsing.typed_command import typed_stack
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.specs.mode import is_job, mode_of
@@ -49,11 +49,12 @@ def new_tasks(
     deployed or its new tasks fail.
     """
     project = project_name()
-    name, before = service_name(project, key), take_snapshot(client, project)
+    before = take_snapshot(client, project)
+    name = deployed_name(project, key, before.services)
     if name in before.services:
         before = _wait_for_owner(client, project, before, name, index, every=every)
     if name not in before.services:
-        deployed_services(client, project, [key])
+        find_services(project, before.services, [key])
 
     def has_new_tasks(service: Service, snapshot: ProjectSnapshot) -> bool:
         if _was_rolled_back(service):
@@ -63,7 +64,8 @@ def new_tasks(
             raise NotRunning(f'service "{key}" is not running, as {why}')
         if not tasks and not coming:
             which = f" container #{index}" if index else ""
-            raise NotRunning(f"service \"{key}\" is not running{which}; see 'pyswarm compose ps -a'")
+            listing = quoted_command("pyswarm stack ps", project) if typed_stack() else "'pyswarm compose ps -a'"
+            raise NotRunning(f'service "{key}" is not running{which}; see {listing}')
         if not tasks and _is_update_paused(service):
             raise _old_version_error(key, service)
         return bool(tasks) and not (every and coming)

@@ -15,6 +15,10 @@ from pyswarm.cli.shared.output import warn
 from pyswarm.common.text import escaped
 
 
+class ComposeOption(click.Option):
+    """A flag that means nothing for a stack, so that the same command of ``pyswarm stack`` lacks it."""
+
+
 def current_project(services: Sequence[str] = ()) -> Project:
     """Loads and returns the Compose project that the options of ``pyswarm compose`` choose, and prints its
     warnings. With ``services``, the project has only these services and their dependencies.
@@ -45,10 +49,10 @@ def project_if_any(services: Sequence[str] = ()) -> Project | None:
     Returns None if the user has given only a project's name, with which Docker Compose too works without files.
 
     That is the case with ``-p`` and no ``-f``, and with ``COMPOSE_PROJECT_NAME`` and no ``-f`` if no project can
-    be loaded.
+    be loaded. A command that runs for a stack has no files either.
     """
     options = _options()
-    if options.name and not options.files:
+    if typed_stack() or (options.name and not options.files):
         return None
     try:
         return current_project(services)

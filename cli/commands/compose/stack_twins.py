@@ -1,41 +1,51 @@
-"""The commands that ``pyswarm stack`` shares with ``pyswarm compose``. They need no files, and take the stack's
-name as their first argument.
+"""Makes the commands of ``pyswarm stack`` that ``pyswarm compose`` declares. They need no files, and take the
+stack's name as their first argument.
 """
 
-from typing import Any
+import re
+from functools import partial
+from typing import cast
 
 import click
 
-from pyswarm.cli.commands.compose import data as compose_data
-from pyswarm.cli.commands.compose import drill as compose_drill
-from pyswarm.cli.commands.compose import history as compose_history
-from pyswarm.cli.commands.compose import update as compose_update
-from pyswarm.cli.commands.compose.lifecycle import promote as compose_promote
-from pyswarm.cli.parsing.base import command
+from pyswarm.cli.api.stack_objects import check_stack_name_not_empty
+from pyswarm.cli.commands.compose.habits.completion import with_service_keys
+from pyswarm.cli.commands.compose.project import ComposeOption
+from pyswarm.cli.parsing.base import Command, Function, LazyCommand, command
 from pyswarm.cli.parsing.typed_command import STACK_KEY
 
-
-def _twin(original: click.Command, example: str) -> click.Command:
-    """Returns a command that does for the stack in its first argument what ``original`` does for a project."""
-
-    def run(stack: str, **options: Any) -> None:
-        from pyswarm.cli.api.stack_objects import check_stack_name_not_empty
-
-        check_stack_name_not_empty(stack)
-        context = click.get_current_context()
-        context.meta[STACK_KEY] = stack
-        if original.callback is not None:
-            original.callback(**options)
-
-    params = [click.Argument(["stack"], metavar="STACK"), *original.params]
-    text = (original.help or "").replace("project", "stack")
-    return command(original.name or "", example, params=params, help=text)(run)
+_GROUP = "pyswarm stack"
+_EXAMPLE_START = re.compile(r"^pyswarm compose (?:-p \S+ )?\S+")
 
 
-history = _twin(compose_history.history, "pyswarm stack history app\npyswarm stack history --format json app")
-promote = _twin(compose_promote.promote, "pyswarm stack promote app\npyswarm stack promote app web")
-rollback = _twin(compose_history.rollback, "pyswarm stack rollback app\npyswarm stack rollback --data app 12")
-backup = _twin(compose_data.backup, "pyswarm stack backup app\npyswarm stack backup --to offsite app")
-restore = _twin(compose_data.restore, "pyswarm stack restore app\npyswarm stack restore --at 2026-05-01T12:00 app")
-drill = _twin(compose_drill.drill, "pyswarm stack drill app\npyswarm stack drill --pull app")
-update = _twin(compose_update.update, "pyswarm stack update app 3f9a1c07b2de")
+def twin_of(entry: LazyCommand) -> click.Command:
+    """Returns a command that does for the stack in its first argument what ``entry`` does for a project."""
+    original = cast("Command", entry.load())
+    left_out = [param for param in original.params if isinstance(param, ComposeOption)]
+    params = [
+        click.Argument(["stack"], metavar="STACK", callback=_note_stack, expose_value=False),
+        *with_service_keys(param for param in original.params if param not in left_out),
+    ]
+    declare = command(
+        original.name or "",
+        _example(original, {name for flag in left_out for name in flag.opts}),
+        params=params,
+        help=(original.help or "").replace("project", "stack"),
+        context_settings=original.context_settings,
+    )
+    return declare(partial(cast("Function", original.callback), **{flag.name or "": False for flag in left_out}))
+
+
+def _example(original: Command, left_out: set[str]) -> str:
+    """Returns the command's example for the stack ``app``, without the lines that have a flag of ``left_out``."""
+    lines = []
+    for line in original.example.splitlines():
+        words = _EXAMPLE_START.sub("", line).split()
+        if left_out.isdisjoint(words):
+            lines.append(" ".join([_GROUP, original.name or "", *original.with_operand(words, "app")]))
+    return "\n".join(dict.fromkeys(lines))
+
+
+def _note_stack(ctx: click.Context, _param: click.Parameter, stack: str) -> None:
+    check_stack_name_not_empty(stack)
+    ctx.meta[STACK_KEY] = stack

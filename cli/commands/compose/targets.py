@@ -61,19 +61,25 @@ def targets(
 
     The temporary services that ``compose run`` has made of the selected services are included only with
     ``one_offs``. Raises CliError, for example if a Compose command names a stack that ``compose up`` did not
-    make, or if a key names no known service.
+    make, if a stack has no services, or if a key names no known service.
     """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
-    files = None if typed_stack() else project_if_any(keys)
+    files = project_if_any(keys)
     project = project_name() if files is None else files.name
     snapshot = take_snapshot(client, project)
-    if not typed_stack() and is_foreign(snapshot.services):
+    if typed_stack():
+        from pyswarm.cli.deploy.current.deployed import find_services
+
+        found = find_services(project, snapshot.services, keys)
+        selected = {service["Spec"]["Name"]: key for key, service in found.items()}
+    elif is_foreign(snapshot.services):
         raise CliError(f"the stack {project} was not made by 'compose up': use 'pyswarm stack' and 'service'")
+    else:
+        selected = {service_name(project, key): key for key in keys or (files.model["services"] if files else ())}
     run_of = {name: service["Spec"]["Labels"].get(ONE_OFF_LABEL) for name, service in snapshot.services.items()}
-    selected = {service_name(project, key): key for key in keys or (files.model["services"] if files else ())}
     missing = [key for name, key in selected.items() if name not in snapshot.services]
     if missing and files is None:
         raise CliError(f"no such service: {missing[0]}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.parsing.typed_command import typed_compose
+from pyswarm.cli.parsing.typed_command import typed_compose, typed_stack
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.command_lines import quoted_command
@@ -31,6 +31,8 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
         return ""
     state = "is stopped" if owner in services else "was removed"
     command = quoted_command(typed_compose(), "start" if owner in services else "up")
+    if typed_stack() and owner in services:
+        command = quoted_command("pyswarm stack start", typed_stack())
     return f"{owner}, whose network it uses, {state}: run {command}"
 
 

@@ -9,7 +9,7 @@ from pyswarm.cli.api.outages import read_with_retries
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
-from pyswarm.cli.parsing.typed_command import project_command, project_noun, typed_stack
+from pyswarm.cli.parsing.typed_command import project_command, project_noun
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.mismatches import mismatch_lines
@@ -19,7 +19,7 @@ from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import in_quotes, option, quoted_command
 from pyswarm.common.text import escaped
 
 
@@ -208,8 +208,7 @@ def wait_until_restarted(client: Client, project: str) -> None:
         name: service for name, service in snapshot.services.items() if not is_job(mode_of(service["Spec"]))
     }
     if stopped := sorted(name for name, service in non_jobs.items() if is_stopped(service)):
-        start = quoted_command("pyswarm compose", option("-p", project), "start")
-        start = "the next deployment" if typed_stack() else start
+        start = in_quotes(project_command(project, "start"))
         warn_last([f"stopped as before: {', '.join(stopped)}; {start} starts them"])
     if names := sorted(name for name, service in non_jobs.items() if not is_stopped(service)):
         wait_until_up(client, project, names, snapshot, is_changed=True)

@@ -19,7 +19,7 @@ from pyswarm.cli.api.polling import polls
 from pyswarm.cli.deploy.current.dependencies import dependencies_of, with_dependencies
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, snapshot_of, take_snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth, ServiceProgress
-from pyswarm.cli.parsing.typed_command import project_noun
+from pyswarm.cli.parsing.typed_command import project_noun, typed_stack
 from pyswarm.cli.shared.display import Display
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.messages import advise, conclude
@@ -31,7 +31,7 @@ from pyswarm.cli.tasks.progress.unplaced import unplaced_lines, warn_of_unplaced
 from pyswarm.cli.tasks.states import awaits_port, is_live, is_overdue, is_stopped
 from pyswarm.cli.tasks.why import cause_lines, log_lines, why_lines
 from pyswarm.common.causes import TaskCause
-from pyswarm.common.command_lines import command_line
+from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.text import abridged
 
 if TYPE_CHECKING:
@@ -101,9 +101,10 @@ def wait_until_up(
             awaited = chain.from_iterable(snapshot.tasks_of(snapshot.services[name]) for name in late)
             pause_for_many_tasks(sum(map(is_live, awaited)), _POLL_S)
     except KeyboardInterrupt:
-        display.say(
-            "The services go on starting. 'pyswarm compose ps' shows them, and 'compose down' removes them."
-        )
+        advice = "'pyswarm compose ps' shows them, and 'compose down' removes them"
+        if typed_stack():
+            advice = f"{quoted_command('pyswarm stack ps', stack)} shows them"
+        display.say(f"The services go on starting. {advice}.")
         raise Detached from None
     return snapshot
 

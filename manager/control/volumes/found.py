@@ -122,7 +122,8 @@ def _give_to_slot(tx: Transaction, volume: Volume, mount: ImageMount) -> None:
                 f"with {in_quotes(removal_command(view, other))}"
             )
     if view.services.named(service_name):
-        raise FailedPrecondition(f"{service_name} runs without it: remove it with 'pyswarm compose down' first")
+        removal = quoted_command("pyswarm service rm", service_name)
+        raise FailedPrecondition(f"{service_name} runs without it: remove it with {removal} first")
     adopted = replace(
         volume,
         spec=replace(volume.spec, image_mount=mount),

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
 from pyswarm.common.causes import DecisionCause
-from pyswarm.common.command_lines import in_quotes, quoted_command
+from pyswarm.common.command_lines import in_quotes, quoted_command, stack_or_compose
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.services.canaries import promote_command
 from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.task_texts import without_task_prefix
@@ -76,7 +77,7 @@ def why_service(service: Service, nodes: Iterable[Node]) -> str:
     services, or it is global and no node can take a task. Returns an empty string if none of these applies.
     """
     if service.stopped is not None:
-        return "it is stopped: 'pyswarm compose start' or any update starts it"
+        return f"it is stopped: {_ways_to_start(service)} starts it"
     causes = []
     update = service.update_status
     if update is not None and update.state in _HALTED:
@@ -88,6 +89,16 @@ def why_service(service: Service, nodes: Iterable[Node]) -> str:
     if service.spec.mode.is_global and (closed := why_no_node(service, list(nodes))):
         causes.append(closed)
     return "; ".join(causes)
+
+
+def _ways_to_start(service: Service) -> str:
+    labels = service.spec.labels
+    if STACK_LABEL not in labels:
+        return "any update"
+    stack = labels[STACK_LABEL]
+    key = service.spec.name.removeprefix(f"{stack}_")
+    command = stack_or_compose(stack, "start", key, is_stack=PROJECT_LABEL not in labels)
+    return f"{in_quotes(command)} or any update"
 
 
 def why_no_node(service: Service, nodes: Sequence[Node]) -> str:

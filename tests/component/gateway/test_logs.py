@@ -314,7 +314,7 @@ async def test_both_clients_explain_an_unknown_service_and_a_terminals_log(logs:
     assert (await client(logs, program, "--raw", "web"))[:2] == (0, "$ \r\n")
 
 
-async def test_compose_logs_reads_all_services_of_a_project_in_one_stream(logs: Logs) -> None:
+async def test_compose_and_stack_logs_read_all_their_services_in_one_stream(logs: Logs) -> None:
     control, calls = logs.rig.control, []
     for name, tty in (("db", False), ("web-test", True)):
         template = TaskSpec(container_spec=ContainerSpec(image="busybox", tty=tty))
@@ -332,6 +332,10 @@ async def test_compose_logs_reads_all_services_of_a_project_in_one_stream(logs: 
     logs.script(calls[1])
     assert (await compose_logs("-t", "web.test"))[1] == f"web.test-1  | {at(1).decode()} web-test is up\n"
     assert await compose_logs("web") == (1, "", "Error: no such service: web. Project shop has db, web-test\n")
+    for name in ("db", "shop_db"):
+        logs.script(calls[0])
+        done = await run("pyswarm", "stack", "logs", "shop", name, PYSWARM_HOST=logs.rig.host)
+        assert done == (0, f"{name}-1  | db is up\n", "")
     assert (await logs.get("/pyswarm/logs?stdout=1"))[0] == 400
     assert (await logs.get("/pyswarm/logs?stdout=1&service=shop_db&service=nobody"))[0] == 404
 
@@ -359,10 +363,23 @@ async def test_the_lines_of_a_removed_service_have_its_name(logs: Logs) -> None:
     assert await client(logs, "pyswarm", "t" * 12) == (0, f"shop_old.3.{'t' * 12}@h7    | it crashed\n", "")
     assert logs.requests[-1].removed == pb.RemovedLogs(refs=["t" * 12])
 
-    compose_logs = ("pyswarm", "compose", "-p", "shop", "logs", "--since=1h", "old")
-    logs.script([BEGAN, line])
-    assert await run(*compose_logs, PYSWARM_HOST=logs.rig.host) == (0, "old-3  | it crashed\n", "")
-    assert logs.requests[-1].removed == pb.RemovedLogs(refs=["shop_old"], stack="shop")
+    for words in ("compose -p shop logs old", "stack logs shop old", "stack logs shop shop_old"):
+        logs.script([BEGAN, line])
+        done = await run("pyswarm", *words.split(), "--since=1h", PYSWARM_HOST=logs.rig.host)
+        assert done == (0, "old-3  | it crashed\n", "")
+        assert logs.requests[-1].removed == pb.RemovedLogs(refs=["shop_old"], stack="shop")
+
+    # The saved logs of a service that exists are read in a further call.
+    spec = ServiceSpec(
+        name="shop_web",
+        labels={STACK_LABEL: "shop"},
+        task_template=TaskSpec(container_spec=ContainerSpec(image="busybox")),
+    )
+    await logs.rig.control.create_service(spec)
+    logs.script([BEGAN], [BEGAN])
+    argv = ("pyswarm", "stack", "logs", "--since=1h", "shop", "shop_web")
+    assert await run(*argv, PYSWARM_HOST=logs.rig.host) == (0, "", "")
+    assert pb.RemovedLogs(refs=["shop_web"], stack="shop") in [request.removed for request in logs.requests]
 
 
 @pytest.mark.parametrize("query", ["task=tttttttttttt", "service=shop_old&since=1h", "stack=shop&since=1h"])

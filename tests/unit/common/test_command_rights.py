@@ -62,6 +62,7 @@ CALLS = {
     "stack promote": calls.PROMOTE_SERVICE,
     "stack restore": calls.RESTORE_PROJECT,
     "stack rollback": calls.ROLLBACK_PROJECT,
+    "stack start": calls.START_SERVICE,
     "stack update": calls.CREATE_DEPLOYMENT,
     "swarm": calls.UPDATE_CLUSTER,
     "user": calls.UPDATE_USER,

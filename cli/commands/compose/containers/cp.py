@@ -4,6 +4,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.new_tasks import index_option, new_tasks, of_replica
+from pyswarm.cli.commands.compose.project import ComposeOption
 from pyswarm.cli.commands.compose.targets import targets
 from pyswarm.cli.commands.service.cp import copy_into, copy_out, parse_place
 from pyswarm.cli.parsing.base import command, pass_client
@@ -16,7 +17,7 @@ from pyswarm.cli.tasks.states import exit_code_of
 @command("cp", "pyswarm compose cp web:/var/log/app.log .\npyswarm compose cp ./site web:/usr/share/nginx")
 @click.argument("source", metavar="SOURCE")
 @click.argument("target", metavar="TARGET")
-@click.option("--all", "one_offs", is_flag=True, help="Include the jobs of 'compose run'")
+@click.option("--all", "one_offs", cls=ComposeOption, is_flag=True, help="Include the jobs of 'compose run'")
 @click.option("-a", "--archive", "keep_owner", is_flag=True, help="Archive mode (copy all uid/gid information)")
 @click.option("-L", "--follow-link", is_flag=True, help="Follow a symbolic link in SOURCE")
 @index_option

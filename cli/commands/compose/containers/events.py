@@ -38,7 +38,7 @@ def events(client: Client, services: tuple[str, ...], as_json: bool, since: str 
     for event in map(json.loads, follow_events(client, query)):
         task_id, given = event["Actor"]["ID"], event["Actor"]["Attributes"]
         name, time_ns = given["service.name"], event["timeNano"]
-        if services and name not in keys:
+        if services and name not in keys and name not in found.names:
             continue
         attributes = {key: given[key] for key in _KEPT if key in given}
         for action in container_actions(event["Action"], given):

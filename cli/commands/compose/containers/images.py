@@ -55,7 +55,7 @@ def images(client: Client, services: tuple[str, ...], form: str, quiet: bool) ->
     ]
     is_admin = swarm_if_admin(client) is not None
     if quiet and not is_admin:
-        raise CliError("the IDs of images need the role admin: run 'compose images' without --quiet")
+        raise CliError("the IDs of images need the role admin: repeat the command without --quiet")
     details, errors = _details(client, [t for t in tasks if not snapshot.is_lost(t)]) if is_admin else ({}, [])
     rows = [_row(task, snapshot, details.get(RunningTask.of(task), {})) for task in tasks]
     if quiet:

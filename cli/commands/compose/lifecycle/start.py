@@ -11,6 +11,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.conflicts import retry_on_conflict
+from pyswarm.cli.commands.compose.project import ComposeOption
 from pyswarm.cli.commands.compose.targets import SelectedServices, services_argument, targets, timeout_option
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.applying.stopping import progress, request, stop_services
@@ -66,12 +67,17 @@ def start(client: Client, services: tuple[str, ...], wait: bool, wait_timeout: i
 
 @command("restart", "pyswarm compose restart\npyswarm compose restart --no-deps web")
 @services_argument
-@click.option("--no-deps", is_flag=True, help="Leave out the services that depend on these with restart: true")
+@click.option(
+    "--no-deps",
+    cls=ComposeOption,
+    is_flag=True,
+    help="Leave out the services that depend on these with restart: true",
+)
 @timeout_option
 @pass_client
 def restart(client: Client, services: tuple[str, ...], no_deps: bool, timeout: int | None) -> None:
-    """Replace the tasks of services as an update does, or with --timeout all at once. Only 'up' applies changes
-    of the files."""
+    """Replace the tasks of services as an update does, or with --timeout all at once. Changes of the files are
+    not applied."""
     found = targets(client, services)
     before = found.snapshot
     names = set(found.names) if no_deps or not services else _with_dependents(found)

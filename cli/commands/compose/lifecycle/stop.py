@@ -7,6 +7,7 @@ import os
 import click
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.commands.compose.project import ComposeOption
 from pyswarm.cli.commands.compose.targets import services_argument, targets, timeout_option
 from pyswarm.cli.deploy.applying.stopping import progress, request, stop_at_once, stop_services
 from pyswarm.cli.parsing.base import command, pass_client
@@ -44,7 +45,9 @@ def stop(client: Client, services: tuple[str, ...], timeout: int | None) -> None
 
 @command("kill", "pyswarm compose kill worker\npyswarm compose kill -s HUP proxy")
 @services_argument
-@click.option("--remove-orphans", is_flag=True, help="Include services that the files no longer define")
+@click.option(
+    "--remove-orphans", cls=ComposeOption, is_flag=True, help="Include services that the files no longer define"
+)
 @click.option("-s", "--signal", "name", default="SIGKILL", metavar="SIGNAL", help="The signal to send [SIGKILL]")
 @pass_client
 def kill(client: Client, services: tuple[str, ...], remove_orphans: bool, name: str) -> None:

@@ -10,11 +10,13 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.down import remove_project
+from pyswarm.cli.commands.compose.project import ComposeOption
 from pyswarm.cli.commands.compose.targets import targets
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.typed_command import project_noun
 from pyswarm.cli.shared.errors import CliError, RemoteExit
 from pyswarm.cli.shared.output import emit_lines, fail_with
 from pyswarm.cli.specs.mode import is_job, mode_of
@@ -27,17 +29,19 @@ if TYPE_CHECKING:
 
 @command("wait", "pyswarm compose wait tests\npyswarm compose wait --down-project tests")
 @click.argument("services", metavar="SERVICE [SERVICE...]", nargs=-1, required=True)
-@click.option("--down-project", is_flag=True, help="Remove the project afterwards, as 'down' does")
+@click.option(
+    "--down-project", cls=ComposeOption, is_flag=True, help="Remove the project afterwards, as 'down' does"
+)
 @pass_client
 def wait(client: Client, services: tuple[str, ...], down_project: bool) -> None:
     """Wait until each task of the services has exited once, and exit with the last code that is not 0."""
     found = targets(client, services, one_offs=True)
     if found.missing:
-        raise CliError(f'no containers for service "{found.missing[0]}" of project "{found.project}"')
+        raise CliError(f'no containers for service "{found.missing[0]}" of {project_noun()} "{found.project}"')
     exits = _Exits(found.snapshot)
     wait_for(client, found.project, found.snapshot, found.names, exits.are_complete, quiet=True)
     if not exits.codes:
-        raise CliError(f'no containers for project "{found.project}"')
+        raise CliError(f'no containers for {project_noun()} "{found.project}"')
     if down_project:
         fail_with(remove_project(client, found.project, keeps_images=True))
     if failed := list(filter(None, exits.codes.values())):

@@ -63,7 +63,10 @@ compose history; compose rollback; compose update 0
 compose rm -f; stack config -c compose.yaml; stack ls; stack ps app; stack services app
 stack history app; stack rollback app; compose promote; stack promote app; service promote app_web
 stack diff -c compose.yaml app; stack backup app; stack drill --dry-run app
-stack restore -f app; stack update app 0
+stack restore -f app; stack update app 0; stack images app; stack events --until 0s app; stack logs app
+stack port app web 80; stack top app; stack stats --no-stream app; stack exec -T app web true
+stack cp app web:/etc/hostname copy; stack wait app absent; stack restart app web; stack kill app web
+stack stop app web; stack start app web
 stack deploy -d -c compose.yaml app; compose down -v; compose down; stack rm app
 """
 #: These do not ask the API as this user, except for the dashboard, which passes its answers on.

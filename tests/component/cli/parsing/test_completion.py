@@ -73,6 +73,10 @@ async def test_every_command_is_offered_only_its_kind_of_names(
                     by_offer.setdefault(name, set()).add(path)
         assert await offered(swarm.api.rig, "pyswarm compose -p app logs ") == ["web"]
         assert await offered(swarm.api.rig, "pyswarm compose -f - logs ") == []
+        assert await offered(swarm.api.rig, "pyswarm stack logs app ") == ["web"]
+        assert await offered(swarm.api.rig, "pyswarm stack exec -T app ") == ["web"]
+        assert await offered(swarm.api.rig, "pyswarm stack promote app ") == ["web"]
+        assert await offered(swarm.api.rig, "pyswarm stack logs other ") == []
         assert "h1" in await offered(swarm.api.rig, "pyswarm volume move data ")
     owners = {
         "web": "compose",
