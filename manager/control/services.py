@@ -14,6 +14,7 @@ from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, STACK_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.recent import remember
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.services.canaries import promote_after_ns
 from pyswarm.common.services.domain_bypass import image_ports_of, without_new_bypass
@@ -86,7 +87,8 @@ from pyswarm.manager.resources.volume_records.shared_databases import require_no
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
 from pyswarm.manager.tasks.deployments import ended
 from pyswarm.manager.tasks.deployments.declared_names import keep_names_of
-from pyswarm.manager.tasks.deployments.observer import DeploymentObserver
+from pyswarm.manager.tasks.deployments.observed import is_announced
+from pyswarm.manager.tasks.deployments.observer import DeploymentObserver, stack_of_service
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.foreign import use_of
 from pyswarm.manager.tasks.images.survey import PlatformSurvey
@@ -98,6 +100,8 @@ from pyswarm.manager.tasks.scheduler.platforms import PlatformNeeds
 from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
+
+_MAX_REMEMBERED_DEPLOYMENTS = 8
 
 
 class StoredService(NamedTuple):
@@ -117,6 +121,8 @@ class ServiceControl(ControlHandlers):
         super().__init__(shared)
         self._mounted = mounted
         self._copies = copies
+        #: What the nodes have said about images during a deployment, by the token of the deployment's lock.
+        self._deployment_copies: dict[str, ImageCopies] = {}
         self._volume_warnings = VolumeWarnings(shared.store, shared.queries)
         self._changes = ServiceChanges(shared.store, shared.clock)
         self._observer = DeploymentObserver(shared.store, shared.clock)
@@ -126,13 +132,14 @@ class ServiceControl(ControlHandlers):
         """Creates a service, and returns it with warnings."""
         spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
-        spec, warnings = await self._copies.settle(spec, None, context.entry_node_id)
+        deployment = self._deployment_of(spec)
+        spec, warnings = await self._copies_for(deployment).settle(spec, None, context.entry_node_id)
         await self._find_platforms(spec, None, request.registry_auth)
         existing = await find_existing(self._store.view, self._queries, spec, None)
         warnings = [*warnings, *await self._empty_starts(spec, None)]
         async with self._observed(None, spec):
             stored = await self._changes.create(spec, request.registry_auth, existing=existing)
-        return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
+        return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None, deployment)])
 
     @handles(calls.UPDATE_SERVICE)
     async def update(self, request: pb.UpdateRequest, context: HandlerContext) -> pb.ObjectReply:
@@ -151,7 +158,8 @@ class ServiceControl(ControlHandlers):
         spec = decoded(request.spec, ServiceSpec)
         present = callers_view(self._store.view).services.find(request.ref)
         await self._mounted.require(spec, present)
-        spec, warnings = await self._copies.settle(
+        deployment = self._deployment_of(spec) if request.is_from_file else ""
+        spec, warnings = await self._copies_for(deployment).settle(
             spec,
             present,
             context.entry_node_id,
@@ -166,7 +174,23 @@ class ServiceControl(ControlHandlers):
             stored = await self._changes.update(
                 ref, version, spec, auth, auth_from, is_deployment=is_deployment, existing=existing
             )
-        return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
+        return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present, deployment)])
+
+    def _deployment_of(self, spec: ServiceSpec) -> str:
+        """Returns the token of the announced deployment that a client is applying to a service's stack, or ""."""
+        view, stack = self._store.view, stack_of_service(spec)
+        is_deployed = stack and is_announced(view, stack, timestamp(self._clock.now()))
+        return view.project_locks.find(stack).token if is_deployed else ""
+
+    def _copies_for(self, deployment: str) -> ImageCopies:
+        """Returns what searches the nodes for images. The services of a ``deployment`` share the nodes' answers,
+        as a client announces its deployment only after the builds.
+        """
+        if not deployment:
+            return self._copies
+        copies = self._deployment_copies.get(deployment) or self._copies.asking_once()
+        remember(self._deployment_copies, deployment, copies, _MAX_REMEMBERED_DEPLOYMENTS)
+        return copies
 
     def _observed(self, present: Service | None, wanted: ServiceSpec) -> AbstractAsyncContextManager[None]:
         """Returns the context manager that notes the caller's change of a service in the history of its stack."""

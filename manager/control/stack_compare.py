@@ -7,7 +7,7 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import NotFound
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import ConfigSpec, SecretSpec, Service
+from pyswarm.common.types import ConfigSpec, SecretSpec
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
 from pyswarm.manager.control.context import ControlContext, ControlHandlers
 from pyswarm.manager.control.handler_table import HandlerContext, handles
@@ -65,23 +65,11 @@ class StackComparison(ControlHandlers):
         await self._raft.read_barrier()
         visible = callers_view(self._store.view).services
         services = [service for name in names if (service := visible.by_name(name)) is not None]
-        # All nodes are asked for an image, so services with the same build share the answer.
-        distinct = {_build_of(service): service for service in services}
+        copies, rebuilt = self._copies.asking_once(), []
         settled = await asyncio.gather(
-            *(self._copies.settle(service.spec, service, typed_at, resolve=True) for service in distinct.values())
+            *(copies.settle(service.spec, service, typed_at, resolve=True) for service in services)
         )
-        newest = {build: found.spec.pyswarm for build, found in zip(distinct, settled, strict=True)}
-        rebuilt = []
-        for service in services:
-            extras = newest[_build_of(service)]
-            if extras.image_rebuilt and extras.image_key != service.spec.pyswarm.image_key:
+        for service, (spec, _) in zip(services, settled, strict=True):
+            if spec.pyswarm.image_rebuilt and spec.pyswarm.image_key != service.spec.pyswarm.image_key:
                 rebuilt.append(service.spec.name)
         return rebuilt
-
-
-def _build_of(service: Service) -> tuple[str, str]:
-    """Returns a key that is the same for services that run the same build of an image.
-
-    If the spec names no build, the service runs whatever its own tasks have, so its ID stands for the build.
-    """
-    return service.spec.image, service.spec.pyswarm.image_key or service.id

@@ -133,7 +133,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "all-asked-for-each-that-returns",
         "a search asks each node once, however many come back meanwhile",
         "_Search.ask",
-        " if node_id not in known]",
+        " if node_id not in known.copies]",
         "]",
         f"{_CHOICE}::test_nodes_are_asked_once_however_many_others_come_back",
     ),

@@ -44,17 +44,19 @@ class VolumeWarnings:
         self._store = store
         self._queries = queries
         #: The ``VOLUME`` paths of images that are pinned to one content, by the image's name and key.
-        self._declared: dict[tuple[str, str], list[str]] = {}
+        #: Those of other images count only during one deployment, whose token is the third part of the key.
+        self._declared: dict[tuple[str, str, str], list[str]] = {}
 
-    async def of(self, service: Service, former: Service | None) -> list[str]:
+    async def of(self, service: Service, former: Service | None, deployment: str = "") -> list[str]:
         """Returns the warnings about the volumes of a service that was just created, or updated from ``former``.
+        ``deployment`` is the token of the deployment that has done so, if any.
 
         A job service gets no warnings, and neither does an update that only scales the service.
         """
         if service.spec.mode.is_job or (former is not None and _is_scaled(former, service)):
             return []
         found = list(service_warnings(callers_view(self._store.view), service, former))
-        declared = await self._image_volumes(service)
+        declared = await self._image_volumes(service, deployment)
         written = _image_mounts(self._store.view, service)
         found += order_warnings(service, written)
         if PROJECT_LABEL in service.spec.labels:
@@ -72,16 +74,17 @@ class VolumeWarnings:
             *order_warnings(service, _image_mounts(view, service)),
         ]
 
-    async def _image_volumes(self, service: Service) -> list[str]:
+    async def _image_volumes(self, service: Service, deployment: str) -> list[str]:
         """Returns the paths that the service's image declares with ``VOLUME``. The list is empty if none of the
         nodes that are asked has the image.
 
-        A deployment updates every service of its stack, so the nodes are not asked again about a pinned image on
-        which they have agreed.
+        The nodes are not asked again about a pinned image on which they have agreed, nor about any image during
+        the same ``deployment``.
         """
         view, image, key = self._store.view, service.spec.image, service.spec.pyswarm.image_key
-        if (image, key) in self._declared:
-            return self._declared[image, key]
+        for scope in ("", deployment):
+            if (image, key, scope) in self._declared:
+                return self._declared[image, key, scope]
         used = {task.node_id for task in view.tasks.by_service(service.id)}
         nodes = [node for node_id in self._queries.listening() if (node := view.nodes.get(node_id)) is not None]
         nodes.sort(key=lambda node: (node.manager_status is None, node.id not in used))
@@ -93,11 +96,12 @@ class VolumeWarnings:
             # The service is stored already, so the request must not fail for the sake of a warning.
             return []
         declared = [paths for paths in map(answers.replies.get, requests) if paths is not None]
-        if not declared:
-            return []
-        if (key or "@" in image) and not answers.failed and all(paths == declared[0] for paths in declared):
-            remember(self._declared, (image, key), declared[0], _MAX_REMEMBERED_IMAGES)
-        return declared[0]
+        found = declared[0] if declared else []
+        is_agreed = bool(declared) and not answers.failed and all(paths == found for paths in declared)
+        is_lasting = is_agreed and bool(key or "@" in image)
+        if is_lasting or deployment:
+            remember(self._declared, (image, key, "" if is_lasting else deployment), found, _MAX_REMEMBERED_IMAGES)
+        return found
 
 
 def _brought_paths(view: View, service: Service) -> set[str]:

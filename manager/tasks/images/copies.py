@@ -8,9 +8,11 @@ image's layers and configuration.
 - Any other update, except a rollback, keeps the key. It may warn that the user's host has a new build.
 """
 
+import asyncio
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -58,6 +60,20 @@ class SearchResult(NamedTuple):
     problem: str = ""
 
 
+@dataclass
+class _NodeAnswers:
+    """What the nodes have answered to one question about an image."""
+
+    #: By the node's ID; None if the node has no such image.
+    copies: dict[str, ImageCopy | None] = field(default_factory=dict)
+    #: Is set once the first query has ended, and is None before that query.
+    first_query: asyncio.Event | None = None
+
+
+#: The answers about images, by the name and the key that were asked for.
+_Answers = defaultdict[tuple[str, str], _NodeAnswers]
+
+
 class ImageCopies:
     """Searches the nodes for images, pins a service's image name to the content that a node has under it, and has
     nodes send images to managers.
@@ -65,9 +81,20 @@ class ImageCopies:
     It works only on the leader, so every method may raise NotLeader.
     """
 
-    def __init__(self, store: Store, queries: QueryBroker) -> None:
+    def __init__(self, store: Store, queries: QueryBroker, shared: _Answers | None = None) -> None:
         self._store = store
         self._queries = queries
+        self._shared = shared
+
+    def asking_once(self) -> "ImageCopies":
+        """Returns an instance that asks each node only once about each image. It is for the services of one
+        deployment, as it misses later builds.
+        """
+        return ImageCopies(self._store, self._queries, defaultdict(_NodeAnswers))
+
+    def _search(self, name: str, at_most_s: float = math.inf) -> "_Search":
+        answers: _Answers = defaultdict(_NodeAnswers) if self._shared is None else self._shared
+        return _Search(self._store, self._queries, name, at_most_s, answers)
 
     async def settle(
         self,
@@ -123,7 +150,7 @@ class ImageCopies:
         key = service.spec.pyswarm.image_key
         if not key or name != service.spec.image:
             return False
-        search = _Search(self._store, self._queries, name, SETTLE_S)
+        search = self._search(name, SETTLE_S)
         managers, workers = search.listening()
         return bool(await search.ask(managers + workers, key))
 
@@ -170,7 +197,7 @@ class ImageCopies:
         """
         if any(copy.key == key for copy in copies):
             return copies
-        search = _Search(self._store, self._queries, name, SETTLE_S)
+        search = self._search(name, SETTLE_S)
         managers, workers = search.listening()
         first_key = copies[0].key
         named_on = {copy.node_id for copy in copies if copy.key == first_key}
@@ -186,7 +213,7 @@ class ImageCopies:
         image.
         """
         name, key = spec.image, spec.pyswarm.image_key
-        copies = await _Search(self._store, self._queries, name, SETTLE_S).ask([typed_at]) if key else []
+        copies = await self._search(name, SETTLE_S).ask([typed_at]) if key else []
         if not copies or copies[0].key == key or copies[0].from_swarm:
             return []
         return [_STAYS.format(name=name, why="this update is not for its image", remedy="takes that of this host")]
@@ -203,7 +230,7 @@ class ImageCopies:
         settle the choice (``is_decided``), or no further node is expected. In a large swarm, workers are asked
         only if no manager has the image.
         """
-        search = _Search(self._store, self._queries, name, SETTLE_S)
+        search = self._search(name, SETTLE_S)
         while True:
             managers, workers = search.listening()
             few = len(managers) + len(workers) <= MOST_ASKED
@@ -214,12 +241,12 @@ class ImageCopies:
                 break
         problem = "" if copies else search.incomplete()
         managers += [node.id for node in self._queries.awaited(set(managers)) if node.id == typed_at]
-        if typed_at in managers and not search.has_answered(typed_at):
+        if typed_at in managers and all(copy.node_id != typed_at for copy in copies):
             # A new build is usually on the user's manager, and an engine is slow while it builds. So that manager
             # gets the full timeout.
-            again = _Search(self._store, self._queries, name)
-            copies += await again.ask([typed_at])
-            if not again.has_answered(typed_at):
+            search.at_most_s = math.inf
+            copies += await search.ask([typed_at])
+            if not search.has_answered(typed_at):
                 problem = f"this host did not say whether it has a new image {name}; try again"
         return SearchResult(in_order(copies, managers, typed_at), problem)
 
@@ -234,7 +261,7 @@ class ImageCopies:
         Raises Unavailable while such a node may still answer, and NotFound if the engines that list the image all
         lack parts of it.
         """
-        search = _Search(self._store, self._queries, name)
+        search = self._search(name)
         while True:
             managers, workers = search.listening()
             copies = await search.ask(managers)
@@ -269,16 +296,15 @@ class ImageCopies:
 
 class _Search:
     """One search of the nodes for an image name. It caches the answers, so a node that has answered is not asked
-    again.
+    again. Several searches may share their ``answers``. ``at_most_s`` limits the wait for a node.
     """
 
-    def __init__(self, store: Store, queries: QueryBroker, name: str, at_most_s: float = math.inf) -> None:
+    def __init__(self, store: Store, queries: QueryBroker, name: str, at_most_s: float, answers: _Answers) -> None:
         self._store = store
         self._queries = queries
         self._name = name
-        self._at_most_s = at_most_s
-        #: By the key that was asked for and the node's id; None if the node has no such image.
-        self._answers: defaultdict[str, dict[str, ImageCopy | None]] = defaultdict(dict)
+        self.at_most_s = at_most_s
+        self._answers = answers
         self._listeners: set[str] = set()
 
     def listening(self) -> tuple[list[str], list[str]]:
@@ -305,7 +331,7 @@ class _Search:
         """Returns the names of the nodes that have not answered the query for the image yet, but still may.
         ``key`` is the content hash that was asked for; if it is empty, only managers count.
         """
-        nodes = self._queries.awaited(self._answers[key].keys())
+        nodes = self._queries.awaited(self._answers[self._name, key].copies.keys())
         wanted = (node for node in nodes if node.manager_status is not None or key)
         return sorted(node.display_name for node in wanted)
 
@@ -315,29 +341,41 @@ class _Search:
 
         A node that does not answer counts as not having the image.
         """
-        known = self._answers[key]
-        unasked = [node_id for node_id in node_ids if node_id not in known]
-        if unasked:
-            requests = dict.fromkeys(unasked, ImageQuery(name=self._name, key=key))
-            answers = await self._queries.ask_all(FIND_IMAGE, requests, at_most_s=self._at_most_s)
-            if any(isinstance(error, NodeUnreachable) for error in answers.failed.values()):
-                # Silent nodes get further questions, and waiting in full for each would outlast the caller.
-                self._at_most_s = SETTLE_S
-            answered = (node_id for node_id in unasked if not isinstance(answers.failed.get(node_id), Unavailable))
-            known.update(dict.fromkeys(answered))
-            known.update((copy.node_id, copy) for copy in _copies(answers.replies, self._store.view.nodes))
-        copies = (known.get(node_id) for node_id in node_ids)
+        known = self._answers[self._name, key]
+        # Searches that begin together wait for the first, but not for each other, as a node may be silent.
+        if known.first_query is None:
+            known.first_query = asyncio.Event()
+        else:
+            await known.first_query.wait()
+        try:
+            if unasked := [node_id for node_id in node_ids if node_id not in known.copies]:
+                known.copies.update(await self._query(unasked, key))
+        finally:
+            known.first_query.set()
+        copies = (known.copies.get(node_id) for node_id in node_ids)
         return [copy for copy in copies if copy is not None and copy.key]
+
+    async def _query(self, node_ids: Sequence[str], key: str) -> dict[str, ImageCopy | None]:
+        """Returns by the node's ID the image of each node that answers, or None if it has no such image."""
+        requests = dict.fromkeys(node_ids, ImageQuery(name=self._name, key=key))
+        answers = await self._queries.ask_all(FIND_IMAGE, requests, at_most_s=self.at_most_s)
+        if any(isinstance(error, NodeUnreachable) for error in answers.failed.values()):
+            # Silent nodes get further questions, and waiting in full for each would outlast the caller.
+            self.at_most_s = SETTLE_S
+        found = {copy.node_id: copy for copy in _copies(answers.replies, self._store.view.nodes)}
+        answered = (node_id for node_id in node_ids if not isinstance(answers.failed.get(node_id), Unavailable))
+        return {node_id: found.get(node_id) for node_id in answered}
 
     def has_answered(self, node_id: str) -> bool:
         """Returns whether the node has answered the query for the image's name."""
-        return node_id in self._answers[""]
+        return node_id in self._answers[self._name, ""].copies
 
     def incomplete(self) -> str:
         """Returns a message that names the hosts with only parts of the image and says what to do; empty if there
         are none.
         """
-        hosts = sorted(copy.hostname for copy in self._answers[""].values() if copy and copy.is_incomplete)
+        copies = self._answers[self._name, ""].copies.values()
+        hosts = sorted(copy.hostname for copy in copies if copy and copy.is_incomplete)
         if not hosts:
             return ""
         return (
