@@ -1,5 +1,6 @@
 """Times the commands that Docker Swarm lacks at a small and a tenfold size, to show how their time grows."""
 
+import itertools
 import json
 import tempfile
 from functools import partial
@@ -29,6 +30,16 @@ def bench_growth(rig: Rig, services: int) -> SampleTable:
         rig.compare(
             table, "`stack deploy` without a change", partial(_command_s, rig, f"{_DEPLOY} {present} {stack}")
         )
+        # Each system goes back and forth between the two files.
+        files = {system: itertools.cycle((former, present)) for system in rig.clusters}
+        rig.compare(
+            table,
+            "`stack deploy` that changes all services",
+            lambda system: _command_s(rig, f"{_DEPLOY} {next(files[system])} {stack}", system),
+            is_change=True,
+        )
+        _command_s(rig, f"{_DEPLOY} {present} {stack}", "pyswarm")
+        rig.settle("pyswarm")
         for title, command in {
             "`stack diff` of all services": f"stack diff --resolve-image never -c {former} {stack}",
             "`stack history`": f"stack history {stack}",
