@@ -196,7 +196,7 @@ class Client:
             self.host.announce()
         if not asks_for_change(path, query):
             return self._decoded(*exchange())
-        CHANGES.began()
+        CHANGES.began(self)
         try:
             answer = exchange()
         except NoDaemon as exc:
@@ -206,7 +206,7 @@ class Client:
             raise type(exc)(with_advice(exc, text)) from exc
         # An answer that leaves the outcome open is followed by a further attempt, which ends the change.
         if self._resender is None or answer[0].status != _UNAVAILABLE:
-            CHANGES.ended(is_made=reports_change(path, answer[0].status, answer[1]))
+            CHANGES.ended(self, is_made=reports_change(path, answer[0].status, answer[1]))
         value = self._decoded(*answer)
         if path.startswith(_NEW_SWARM_PATHS):
             self.host.forget_swarm()

@@ -32,21 +32,23 @@ class ChangeCounter:
 
     def __init__(self) -> None:
         self._made = 0
-        self._is_in_flight = False
+        #: The clients whose change is unanswered. Several may send at the same time.
+        self._senders: set[object] = set()
 
-    def began(self) -> None:
-        """Notes that an API request which changes something is being sent."""
-        self._is_in_flight = True
+    def began(self, sender: object) -> None:
+        """Notes that the client ``sender`` is sending an API request which changes something."""
+        self._senders.add(sender)
 
-    def ended(self, *, is_made: bool = True) -> None:
-        """Notes that the daemon has answered the pending API request, and whether it has made the change."""
-        self._made, self._is_in_flight = self._made + is_made, False
+    def ended(self, sender: object, *, is_made: bool = True) -> None:
+        """Notes that the daemon has answered the request of ``sender``, and whether it has made the change."""
+        self._made += is_made
+        self._senders.discard(sender)
 
     def left_behind(self, argv: list[str]) -> str:
         """Returns the message to print after Ctrl-C, which says whether changes were made. It is empty if no
         change was sent and the command line ``argv`` only reads.
         """
-        if self._is_in_flight:
+        if self._senders:
             return (
                 "Interrupted: a change was under way, and may or may not have been made; check before repeating it"
             )

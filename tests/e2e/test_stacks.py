@@ -120,7 +120,7 @@ def test_a_stack_is_deployed_updated_only_where_it_changed_and_removed_completel
     before = {service: task_ids(cluster, service) for service in ("shop_web", "shop_cache")}
     for other in (client, *CLIENTS):
         out = deploy(cluster, other, folder).stdout
-        assert out.count("Updating service shop_") == 2
+        assert out.count("Updating service shop_") == (2 if other == "docker" else 0)
         assert "Creating" not in out
     assert {service: task_ids(cluster, service) for service in before} == before
 

@@ -144,7 +144,11 @@ class FakeControl(FakeServices, FakeVolumes):
             case calls.DECLARE_NAMES:
                 pass  # It resolves no names.
             case calls.COMPARE_STACK:
-                pass  # It finds no new contents or builds.
+                # It finds no new builds.
+                secrets = [_decoded(spec, SecretSpec) for spec in asked.secrets]
+                configs = [_decoded(spec, ConfigSpec) for spec in asked.configs]
+                reply.secrets.extend(self._with_new_content(self.secrets, secrets))
+                reply.configs.extend(self._with_new_content(self.configs, configs))
             case calls.BACKUP_PROJECT:
                 result = ProjectData()
             case calls.CREATE_NETWORK:

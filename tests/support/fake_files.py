@@ -93,6 +93,10 @@ class FakeFiles:
         table[found.id] = replace(found, version=self._version(), spec=spec, number=number)
         return table[found.id]
 
+    def _with_new_content(self, table: dict[str, Any], specs: list[Any]) -> list[str]:
+        stored = {file.spec.name: file.spec.data for file in table.values()}
+        return [spec.name for spec in specs if spec.data != stored[spec.name]]
+
     def _follow(self, key: FileKey, version: str) -> None:
         """Gives services a new version, and also their tasks, which are not replaced here."""
         for service in self.services.values():

@@ -180,7 +180,7 @@ class Story:
         tasks = "stack ps -q app"
         before = sorted(self.ask(tasks).split())
         self.deploy()
-        assert "Updating" in self.ask("stack deploy --detach=false -q --resolve-image never -c stack.yml app")
+        assert "Creating" not in self.ask("stack deploy --detach=false -q --resolve-image never -c stack.yml app")
         assert sorted(self.ask(tasks).split()) == before
         for service in ("cache", "files"):
             self.ask(f"service update -q --force --update-monitor 1ms app_{service}")

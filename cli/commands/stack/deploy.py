@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,8 @@ from pyswarm.cli.commands.stack.options import plan_options
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.parsing.typed_command import STACK_KEY
 from pyswarm.cli.shared.errors import UsageError
-from pyswarm.cli.shared.output import fail_with
+from pyswarm.cli.shared.messages import warn_last
+from pyswarm.cli.shared.output import emit, fail_with
 from pyswarm.cli.tasks.progress.convergence import wait_all_converged
 from pyswarm.cli.tasks.progress.promotion import pending_promotions, wait_for_project_promotions
 
@@ -51,6 +53,7 @@ def deploy(
     from pyswarm.cli.deploy.history.notes import describe
     from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.planning.stack_plan import StackPlanner
+    from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
     from pyswarm.cli.deploy.project_data.capture import DeploymentBackup
 
     if require_backup and no_backup:
@@ -66,6 +69,10 @@ def deploy(
             recorder.begin(describe(stack, Path(files[0]).parent, plan, ()), backup_ids, from_files=True)
         with recorder.applying():
             ids = planner.apply()
+        warn_last(planner.unresolved)
+        if not planner.has_steps:
+            limits = ["see the warnings"] if planner.unresolved else []
+            emit(nothing_to_do(stack, plan.before, planner.unchanged_names, limits, noun="stack"))
         pending = (
             pending_promotions(client, plan.steps.services, plan.before.services.values())
             if detach is False
@@ -78,8 +85,31 @@ def deploy(
             promotions = partial(
                 wait_for_project_promotions, client, stack, pending, recorder.way_back, quiet=quiet
             )
+            unchanged = {name: plan.before.services[name]["ID"] for name in planner.unchanged_names}
+            rest = partial(_wait_for_unchanged, client, stack, unchanged, promotions, quiet=quiet)
             with recorder.waiting():
-                fail_with(wait_all_converged(client, services, quiet, afterwards=promotions))
+                fail_with(wait_all_converged(client, services, quiet, afterwards=rest))
+
+
+def _wait_for_unchanged(
+    client: Client, stack: str, ids: dict[str, str], afterwards: Callable[[], None], *, quiet: bool
+) -> None:
+    """Waits for those of the services that are not up, and then calls ``afterwards``. ``ids`` has by name the IDs
+    of the services that the deployment has not sent.
+    """
+    from pyswarm.cli.deploy.current.snapshot import poll_snapshot
+    from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
+    from pyswarm.cli.specs.domains import warn_if_unavailable
+    from pyswarm.cli.tasks.progress.unplaced import warn_of_unplaced
+
+    snapshot = poll_snapshot(client, stack)
+    health = ProjectHealth(ids, snapshot, snapshot.asked_at)
+    health.observe(snapshot, snapshot.asked_at)
+    awaited = {ids[name]: name for name, progress in health.statuses.items() if progress.phase is not Phase.UP}
+    for service in (snapshot.services[name] for name in health.in_phase(Phase.UP)):
+        warn_of_unplaced(snapshot.tasks_of(service))
+        warn_if_unavailable(client, service)
+    fail_with(wait_all_converged(client, awaited, quiet, afterwards, are_unchanged=True))
 
 
 def _back_up(client: Client, backup: DeploymentBackup, plan: ProjectPlan) -> tuple[str, ...]:

@@ -11,7 +11,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -90,17 +90,17 @@ def _refuse_sharing(
 
 
 def require_no_orphan_in_stack(
-    specs: Iterable[ServiceSpecJson], orphans: Collection[Service], snapshot: Callable[[], ProjectSnapshot]
+    specs: Iterable[ServiceSpecJson], orphans: Collection[Service], snapshot: ProjectSnapshot
 ) -> None:
-    """Does for a stack what ``require_no_orphan_on_data`` does for a project, and calls ``snapshot`` only if two
-    databases may meet. A stack's volume is separate on each host, so services that are pinned apart do not.
+    """Does for a stack what ``require_no_orphan_on_data`` does for a project. A stack's volume is separate on
+    each host, so databases that are pinned apart do not meet.
     """
     if not databases_among(orphans):
         return
     for spec in (msgspec.convert(each, ServiceSpec) for each in specs):
         sharing = [orphan for orphan in orphans if shared_database(spec, _spec_of(orphan))]
         if near := [orphan for orphan in sharing if not _are_pinned_apart(spec, _spec_of(orphan))]:
-            _refuse_sharing(snapshot(), near, [spec], "repeat the command with --prune")
+            _refuse_sharing(snapshot, near, [spec], "repeat the command with --prune")
 
 
 def _are_pinned_apart(first: ServiceSpec, second: ServiceSpec) -> bool:

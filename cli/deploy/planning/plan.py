@@ -33,7 +33,7 @@ from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.isolation import isolation_changes
 from pyswarm.cli.deploy.stack.move_in import MoveInResources
-from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
+from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, unresolved_warnings
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
 from pyswarm.cli.deploy.storage.data_guard.guard import guard_services
@@ -284,7 +284,7 @@ class Planner:
             *(warning for edit in edits for warning in edit.warnings),
             *(warning for edit in live_edits for warning in edit.warnings),
             *unchangeable,
-            *self._unresolved(services),
+            *unresolved_warnings(request for name, request in self._requests.items() if name not in services),
         ]
         warnings = [
             *notices,
@@ -362,8 +362,7 @@ class Planner:
             self._editor.apply(edits)
         for live_edits in plan.live_edits:
             apply_live_edits(self._client, live_edits)
-        if any(plan.steps):
-            self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
+        self._deployment.apply(plan.steps, {name: change.request for name, change in plan.services.items()})
         # The new label restarts the tasks anyway, and so the adoption needs no restart of its own.
         update_volumes(self._client, [change for change in plan.volumes if change.is_adoption])
         connect_others(self._client, self._stack)
@@ -564,15 +563,6 @@ class Planner:
                 raise CliError(
                     f"the service {name} exists outside the project: remove it, or choose a name with -p"
                 )
-
-    def _unresolved(self, changed: Collection[str]) -> Iterator[str]:
-        """Yields the warnings that a registry did not give the digest of an image, for the services that are not
-        ``changed``. An image whose spec has no digest from an earlier deployment is taken to be from no registry,
-        and gets no warning.
-        """
-        for name, request in self._requests.items():
-            if name not in changed and "@" in image_of(request.spec):
-                yield from request.unresolved
 
     def _warnings(self, networks: list[Network], orphaned: list[Service]) -> Iterator[str]:
         """Yields the warnings about services that the Compose files no longer define, and about networks that

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Container, Iterable, Mapping, Sequence
 from copy import deepcopy
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
@@ -14,8 +15,9 @@ from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm
 from pyswarm.cli.deploy.stack.isolation import IsolationChange, isolation_changes, require_full_names
 from pyswarm.cli.deploy.stack.leader_check import StackPart, first_refused
 from pyswarm.cli.deploy.stack.move_in import MoveInResources
-from pyswarm.cli.deploy.stack.order import in_order, releases
+from pyswarm.cli.deploy.stack.order import in_groups, in_order, releases
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
+from pyswarm.cli.deploy.stack.side_by_side import SideBySide
 from pyswarm.cli.shared.errors import CliError, DaemonError, StackRefused
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.messages import warn_last
@@ -28,6 +30,7 @@ from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import FileSpec, Network, NetworkSpec, SecretOrConfig, Service
@@ -35,9 +38,6 @@ if TYPE_CHECKING:
     from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 
 _REPORT_S, _POLL_S = 10.0, 0.05
-
-#: Makes the request for a service from its spec in the stack, and from its present spec if the service exists.
-RequestOf = Callable[["ServiceSpec", "ServiceSpec | None"], ServiceRequest]
 
 
 class StackFile(NamedTuple):
@@ -135,13 +135,15 @@ class StackDeployer:
         self._ask_leader(steps._replace(networks=networks, services=services), volumes)
         return steps
 
-    def apply(self, steps: DeploymentSteps, request_of: RequestOf) -> list[str]:
+    def apply(self, steps: DeploymentSteps, requests: Mapping[str, ServiceRequest]) -> list[str]:
         """Carries out a deployment's ``steps``: updates the isolation of networks, updates secrets and
         configs, removes services, creates networks, secrets and configs, and creates or updates services. Returns
         the ids of the created and updated services.
 
-        ``request_of`` makes the request for a service from its new and its present spec.
+        ``requests`` has the request for each service in the steps, by name.
         """
+        if not any(steps):
+            return []
         if self._before_move_in(steps.networks, steps.services) != (steps.networks, steps.services):
             self._await_move_in(steps)
         self._update_networks(steps.isolations)
@@ -156,7 +158,14 @@ class StackDeployer:
         ordered = in_order(steps.services, self.services)
         for spec in releases(ordered, self.services):
             self._release(spec)
-        return [self._put_service(spec, request_of) for spec in ordered]
+        groups = in_groups(ordered, self.services)
+        ids = []
+        with SideBySide(self._client, max(map(len, groups), default=0)) as sender:
+            for group in groups:
+                for start in range(0, len(group), sender.width):
+                    together = group[start : start + sender.width]
+                    ids += self._put_services(sender, [requests[spec["Name"]] for spec in together])
+        return ids
 
     def owns(self, file: StackFile) -> bool:
         """Returns whether a secret or config that ``check`` found to exist belongs to the stack."""
@@ -343,12 +352,35 @@ class StackDeployer:
             raise failed(f"failed to update service {name}", exc) from exc
         self.services[name] = self._client.one("services", present["ID"])
 
-    def _put_service(self, spec: ServiceSpec, request_of: RequestOf) -> str:
-        """Creates the service, or updates it if it exists, and returns its id."""
-        name = spec["Name"]
+    def _put_services(self, sender: SideBySide, requests: Sequence[ServiceRequest]) -> list[str]:
+        """Creates or updates the services at the same time, and returns their ids. If some of them fail, raises
+        the first error once all are answered, and shows the other errors as warnings.
+        """
+        for name in (request.spec["Name"] for request in requests):
+            present = self.services.get(name)
+            emit(f"Updating service {name} (id: {present['ID']})" if present else f"Creating service {name}")
+        answers = sender.send([partial(self._put_service, request) for request in requests])
+        ids, errors = [], []
+        for request, answer in zip(requests, answers, strict=True):
+            if isinstance(answer, Exception):
+                errors.append(answer)
+                continue
+            warn(answer)
+            warn_last(unless_spread(answer, request.unresolved))
+            ids.append(str(self.services.get(request.spec["Name"], answer)["ID"]))
+        if errors:
+            warn(None, [escaped(str(error)) for error in errors[1:]])
+            raise errors[0]
+        return ids
+
+    def _put_service(self, request: ServiceRequest, client: Client) -> Any:
+        """Creates the service, or updates it if it exists, and returns the daemon's answer.
+
+        Updates run in threads. After an election, each thread compares specs with msgspec, which crashes if two
+        threads use a type for the first time. That is safe only because the plan has compared these specs before.
+        """
+        name = request.spec["Name"]
         present = self.services.get(name)
-        emit(f"Creating service {name}" if present is None else f"Updating service {name} (id: {present['ID']})")
-        request = request_of(spec, None if present is None else present["Spec"])
         if present is None:
             step, path, query = "create", "/services/create", {}
         else:
@@ -359,12 +391,9 @@ class StackDeployer:
             }
         sent = self._with_file_ids(request.spec, self._file_ids)
         try:
-            answer = self._client.post(path, sent, registry_auth=request.auth, **query)
+            return client.post(path, sent, registry_auth=request.auth, **query)
         except DaemonError as exc:
             raise failed(f"failed to {step} service {name}", exc) from exc
-        warn(answer)
-        warn_last(unless_spread(answer, request.unresolved))
-        return str((present or answer)["ID"])
 
 
 def _check_domain_secrets(missing: list[StackFile], files: list[StackFile], services: list[ServiceSpec]) -> None:

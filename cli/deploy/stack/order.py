@@ -26,10 +26,7 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
     """
     # Services with fixed addresses go first, before another service's task gets such an address by chance.
     by_name = {spec["Name"]: spec for spec in sorted(specs, key=lambda spec: not _fixed_addresses(spec))}
-    dependencies = {
-        name: [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
-        for name, spec in by_name.items()
-    }
+    dependencies = {name: _dependencies(spec) for name, spec in by_name.items()}
     released_by: dict[str, list[str]] = {}
     taken = {name: _claims(spec) | _fixed_addresses(spec) for name, spec in by_name.items()}
     for name in sorted(by_name.keys() & present.keys()):
@@ -43,7 +40,7 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
     }
     for name, spec in by_name.items():
         # In an isolated stack, a service cannot join another stack's network once it has sidecars.
-        if owner := spec.get("TaskTemplate", {}).get("Pyswarm", {}).get("NetworkService"):
+        if owner := _network_owner(spec):
             first[name].append(owner)
     try:
         names = list(TopologicalSorter(first).static_order())
@@ -59,6 +56,32 @@ def in_order(specs: list[ServiceSpec], present: Mapping[str, Service]) -> list[S
             late.add(name)
     names.sort(key=late.__contains__)
     return [by_name[name] for name in names]
+
+
+def in_groups(ordered: list[ServiceSpec], present: Mapping[str, Service]) -> list[list[ServiceSpec]]:
+    """Divides the ``ordered`` specs into successive groups, each of which may be sent side by side.
+
+    The services of a group do not depend on each other, and share no volume, writable host path or port. All
+    services with a domain share the proxy's ports. A service is alone in its group if it is new, has a fixed
+    address, or gets other ports, domains, mounts or names. The leader has checked these changes only in this
+    order, and hands out addresses, ports and volumes one after the other.
+    """
+    groups: list[list[ServiceSpec]] = []
+    #: The names of the last group's services and what they use, or None if no service may join that group.
+    occupied: set[str] | None = None
+    for spec in ordered:
+        service = present.get(spec["Name"])
+        if service is None or _fixed_addresses(spec) or _allocated(spec) != _allocated(service["Spec"]):
+            groups.append([spec])
+            occupied = None
+            continue
+        used = _claims(spec) | _data_sources(spec)
+        if occupied is None or not occupied.isdisjoint([*used, *_dependencies(spec), _network_owner(spec)]):
+            groups.append([])
+            occupied = set()
+        groups[-1].append(spec)
+        occupied |= {spec["Name"], *used}
+    return groups
 
 
 def releases(ordered: list[ServiceSpec], present: Mapping[str, Service]) -> list[ServiceSpec]:
@@ -101,6 +124,31 @@ def _without(spec: ServiceSpec, claims: set[str]) -> ServiceSpec:
         elif kept != domains:
             labels[DOMAIN_LABEL] = ",".join(kept)
     return spec
+
+
+def _dependencies(spec: ServiceSpec) -> list[str]:
+    return [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
+
+
+def _network_owner(spec: ServiceSpec) -> str:
+    return spec.get("TaskTemplate", {}).get("Pyswarm", {}).get("NetworkService", "")
+
+
+def _allocated(spec: ServiceSpec) -> tuple[object, ...]:
+    """Returns the parts of a spec that other services compete for, in a form that is the same for a stored spec,
+    which has the IDs of its networks instead of their names.
+    """
+    networks = (spec.get("TaskTemplate") or {}).get("Networks") or ()
+    aliases = sorted(sorted(attached.get("Aliases") or ()) for attached in networks)
+    port_count = len((spec.get("EndpointSpec") or {}).get("Ports") or ())
+    return _claims(spec), port_count, _fixed_addresses(spec), _data_sources(spec), aliases
+
+
+def _data_sources(spec: ServiceSpec) -> set[str]:
+    """Returns the names of a service's volumes, and the host paths that it may write to."""
+    mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
+    with_data = (mount for mount in mounts if mount.get("Type") != "bind" or not mount.get("ReadOnly"))
+    return {mount["Source"] for mount in with_data if mount.get("Source")}
 
 
 def _is_on_shared_network(spec: ServiceSpec) -> bool:

@@ -4,6 +4,7 @@ the digest of its image.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from copy import deepcopy
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -41,6 +42,13 @@ def service_request(
     if resolve_image == "always" or present is None or not _was_deployed_from(image, present):
         unresolved = images.put(spec["TaskTemplate"], image, auth, ask=resolve_image != "never")
     return ServiceRequest(spec, auth, resolve_image != "changed", unresolved)
+
+
+def unresolved_warnings(requests: Iterable[ServiceRequest]) -> list[str]:
+    """Returns the warnings that a registry did not give the digest of an image, for services that are not sent. An
+    image without a digest from an earlier deployment is taken to be from no registry, and gets no warning.
+    """
+    return [text for request in requests if "@" in image_of(request.spec) for text in request.unresolved]
 
 
 def image_of(spec: ServiceSpec) -> str:

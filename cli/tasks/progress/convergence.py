@@ -46,6 +46,7 @@ def wait_converged(
     *,
     asked_back: bool = False,
     is_forced: bool = False,
+    is_unchanged: bool = False,
     last_lines: Sequence[str] = (),
 ) -> bool:
     """Shows a service's progress, and returns True once its tasks have run with the current spec for the monitor
@@ -56,12 +57,14 @@ def wait_converged(
     update that is paused or leaves tasks failing, and for an update that is rolled back, unless the user has
     requested the rollback (``asked_back``). ``last_lines`` are shown after success, unless the service's HTTPS
     domains are unavailable. A job that runs on a schedule is waited for only after an update that ``is_forced``.
+    If the service ``is_unchanged``, an update that has completed earlier does not end the wait.
 
     Ctrl-C ends the wait, as with Docker, and returns False; the service goes on converging.
     """
     display = Display(quiet)
+    outcome = UpdateOutcome(client, service_id, asked_back, is_unchanged=is_unchanged)
     try:
-        service = _watch(client, service_id, display, UpdateOutcome(client, service_id, asked_back), is_forced)
+        service = _watch(client, service_id, display, outcome, is_forced)
         is_unavailable = warn_if_unavailable(client, service)
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
@@ -74,16 +77,21 @@ def wait_converged(
 
 
 def wait_all_converged(
-    client: Client, services: dict[str, str], quiet: bool = False, afterwards: Callable[[], None] = lambda: None
+    client: Client,
+    services: dict[str, str],
+    quiet: bool = False,
+    afterwards: Callable[[], None] = lambda: None,
+    *,
+    are_unchanged: bool = False,
 ) -> list[str]:
     """Waits until one service after the other has converged, and returns an error line for each service whose wait
     has failed. ``services`` maps ids to names. Ctrl-C ends the whole wait, and adds no error. ``afterwards`` is
-    called if all services have converged.
+    called if all services have converged. ``are_unchanged`` says that the command has not updated the services.
     """
     errors: list[str] = []
     for service_id, name in services.items():
         try:
-            if not wait_converged(client, service_id, quiet=quiet):
+            if not wait_converged(client, service_id, quiet=quiet, is_unchanged=are_unchanged):
                 return errors
         except CliError as exc:
             errors.append(f"{name}: {exc}")

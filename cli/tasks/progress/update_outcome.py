@@ -22,13 +22,15 @@ _PAUSED = {"paused": "service update paused", "rollback_paused": "service rollba
 
 class UpdateOutcome:
     """Follows the status of a service's update, and reports how the update has ended. With ``asked_back``, the
-    user has requested a rollback, which is then no error.
+    user has requested a rollback, which is then no error. With ``is_unchanged``, the command has not updated the
+    service, so the status of a completed update says nothing about its tasks.
     """
 
-    def __init__(self, client: Client, service_id: str, asked_back: bool) -> None:
+    def __init__(self, client: Client, service_id: str, asked_back: bool, *, is_unchanged: bool = False) -> None:
         self._client = client
         self._service_id = service_id
         self._asked_back = asked_back
+        self._is_unchanged = is_unchanged
         self.is_going_back = False
         #: What follows "rolled back" in the error, and the facts behind it.
         self._cause = ""
@@ -46,6 +48,8 @@ class UpdateOutcome:
         """
         status = service.get("UpdateStatus") or {}
         state, message = status.get("State", ""), status.get("Message", "")
+        if self._is_unchanged and state == "completed":
+            return False
         facts = update_facts(status)
         if state in _PAUSED and not awaits_promotion(service):
             raise CliError(f"{_PAUSED[state]}: {self._explained(message, facts)}")

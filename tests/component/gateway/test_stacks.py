@@ -126,9 +126,8 @@ async def test_both_clients_store_the_same_and_update_it_to_the_same(rig: Rig, c
     assert len(ids) == 3
 
     _, out, err = await command("pyswarm", *deploy)
-    assert out.count("Updating service app_") == 3
+    assert out == "Stack app is up to date\n"
     assert "Ignoring" not in err
-    assert err.count("could not be accessed on a registry") == 1
     assert stored(rig) == by_docker
     assert set(rig.control.tasks) == ids, "nothing is replaced"
     await command("docker", *deploy)

@@ -323,6 +323,8 @@ class World:
             mock.patch("time.sleep", sleep),
             # Its thread must not use the loop.
             mock.patch("pyswarm.cli.deploy.history.lock.RENEWAL_INTERVAL_S", 86_400),
+            # Nor must the threads that send services side by side.
+            mock.patch("pyswarm.cli.deploy.stack.side_by_side.MAX_WIDTH", 1),
             # These modules compare the leader's times with the client's clock.
             mock.patch.object(watch, "datetime", client_clock),
             mock.patch("pyswarm.cli.deploy.current.snapshot.datetime", client_clock),

@@ -7,6 +7,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from support.htpasswd import BCRYPT
 from support.own_certificates import own_certificate
 from support.simulated.world import World, simulated_swarm
 from support.synchronous_user import SIZED, SYNC, synchronous_user
@@ -113,6 +114,17 @@ def test_a_new_domain_is_checked_against_the_stacks_own_certificate(world: World
     assert "b.test" in refused_without_change(world, *UP)
     (tmp_path / "tls.pem").write_bytes(own_certificate("b.test"))
     ok(world, *UP)
+
+
+def test_an_invalid_password_file_of_an_unchanged_service_is_named(world: World, tmp_path: Path) -> None:
+    labels = {"pyswarm.domain": "a.test", "pyswarm.domain.port": "80", "pyswarm.domain.auth": "users"}
+    web = {"image": "web", "deploy": {"replicas": 0, "labels": labels}}
+    stack = {"services": {"web": web}, "secrets": {"users": {"file": "users.txt"}}}
+    (tmp_path / "compose.yaml").write_text(json.dumps(stack))
+    (tmp_path / "users.txt").write_text(f"ann:{BCRYPT}\n")
+    ok(world, *DEPLOY)
+    (tmp_path / "users.txt").write_text("ann")
+    assert "users.txt" in refused_without_change(world, *DEPLOY)
 
 
 def test_the_name_of_a_standalone_container_is_refused_first(world: World) -> None:

@@ -63,11 +63,12 @@ def test_an_interrupted_command_says_how_many_changes_were_made() -> None:
     assert changes.left_behind(["service", "create", "busybox"]) == "Interrupted: nothing was changed"
     for reading in ([], ["stack", "config"], ["version"], ["service", "ps", "web"], ["service", "rm", "--help"]):
         assert changes.left_behind(reading) == ""
-    changes.began()
+    changes.began("first")
     assert changes.left_behind(["service", "rm"]) == UNKNOWN
-    changes.ended()
-    changes.began()
-    changes.ended()
+    changes.began("second")
+    changes.ended("first")
+    assert changes.left_behind(["service", "rm"]) == UNKNOWN
+    changes.ended("second")
     assert changes.left_behind(["service", "rm"]) == "Interrupted after 2 changes: the rest was not requested"
 
 

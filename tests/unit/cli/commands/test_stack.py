@@ -171,22 +171,18 @@ def test_deploying_again_keeps_settings_that_the_file_does_not_mention(daemon: D
     before = json.dumps(daemon.objects)
     daemon.changes.clear()
 
-    assert done("deploy", "-c", "s.yml", "app") == (
-        "Updating service app_web (id: services-app_web)\nUpdating service app_back (id: services-app_back)\n"
-    )
-
-    assert daemon.changes == [
-        "POST /secrets/secrets-app_token/update", "POST /configs/configs-app_conf/update",
-        "POST /services/services-app_web/update", "POST /services/services-app_back/update",
-    ]  # fmt: skip
-    assert daemon.queries["POST /services/services-app_web/update"] == {"version": "7", "resolveImage": "1"}
-    assert daemon.queries["POST /secrets/secrets-app_token/update"] == {"version": "7"}
-    back = daemon.objects["services"]["app_back"]["Spec"]["TaskTemplate"]
-    assert back.pop("ForceUpdate") == 0
+    result = run("deploy", "-c", "s.yml", "app")
+    assert result.stdout == "Nothing to change in stack app, but see the warnings\n"
+    assert "image web:1 could not be accessed on a registry" in result.stderr
+    assert "back:1" not in result.stderr
+    assert done("deploy", "--resolve-image", "never", "-c", "s.yml", "app") == "Stack app is up to date\n"
+    assert daemon.changes == []
     assert json.dumps(daemon.objects) == before
 
     Path("s.yml").write_text(STACK.replace("web:1", "web:2"))
-    done("deploy", "-c", "s.yml", "app")
+    assert done("deploy", "-c", "s.yml", "app") == "Updating service app_web (id: services-app_web)\n"
+    assert daemon.changes == ["POST /services/services-app_web/update"]
+    assert daemon.queries["POST /services/services-app_web/update"] == {"version": "7", "resolveImage": "1"}
     assert template is not daemon.objects["services"]["app_web"]["Spec"]["TaskTemplate"]
     changed = daemon.objects["services"]["app_web"]["Spec"]["TaskTemplate"]
     assert (changed["ContainerSpec"]["Image"], changed["ForceUpdate"]) == ("web:2", 3)
@@ -232,6 +228,7 @@ services:
   db: {image: "db:1", depends_on: [of-another-file]}
 """)
     for _ in range(2):
+        Path("s.yml").write_text(Path("s.yml").read_text().replace(":1", ":12"))
         lines = done("deploy", "-c", "s.yml", "app").splitlines()
         deployed = [line.split()[2] for line in lines if "service" in line]
         assert deployed == ["app_other", "app_db", "app_migrate", "app_web"]
@@ -291,13 +288,16 @@ def test_a_changed_secret_is_refused_before_anything_changes(daemon: Daemon) -> 
     done("deploy", "-c", "s.yml", "app")
     text = "rpc error: code = InvalidArgument desc = only updates to Labels are allowed"
     daemon.refuse["POST /secrets/secrets-app_token/update"] = DaemonError(400, text)
-    Path("s.yml").write_text(STACK + "networks: {new: }\n" + "")
+    Path("s.yml").write_text(
+        STACK.replace("file: token.txt", "file: token.txt, labels: [a=b]").replace(":1", ":2")
+    )
     daemon.changes.clear()
 
     result = run("deploy", "-c", "s.yml", "app")
 
     assert str(result.exception) == f"failed to update secret app_token: Error response from daemon: {text}"
     assert daemon.changes == ["POST /secrets/secrets-app_token/update"]
+    assert daemon.queries["POST /secrets/secrets-app_token/update"] == {"version": "7"}
 
 
 def test_prune_removes_what_the_file_does_not_have_any_more(daemon: Daemon) -> None:
@@ -306,7 +306,7 @@ def test_prune_removes_what_the_file_does_not_have_any_more(daemon: Daemon) -> N
     Path("s.yml").write_text("services: {web: {image: a}}\n")
 
     assert "Removing" not in done("deploy", "-c", "s.yml", "app")
-    assert done("deploy", "--prune", "-c", "s.yml", "app").startswith("Removing service app_back\nUpdating")
+    assert done("deploy", "--prune", "-c", "s.yml", "app") == "Removing service app_back\n"
     assert set(daemon.objects["services"]) == {"app_web", "other_back"}
 
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pyswarm.cli.deploy.stack.order import in_order, releases
+from pyswarm.cli.deploy.stack.order import in_groups, in_order, releases
 
 
 def spec(name: str, port: int = 0, after: str = "") -> dict[str, Any]:
@@ -69,3 +69,31 @@ def test_one_of_two_services_that_exchange_claims_releases_its_claim_first() -> 
         }
     ]
     assert releases([claiming("blue", 3), claiming("green", 1)], present) == []
+
+
+def test_only_independent_updates_are_sent_side_by_side() -> None:
+    def groups(*specs: dict[str, Any], **present: dict[str, Any]) -> str:
+        stored = {each["Name"]: {"Spec": present.get(each["Name"], each)} for each in specs}
+        stored.pop("new", None)
+        return " | ".join(" ".join(each["Name"] for each in group) for group in in_groups(list(specs), stored))
+
+    def with_template(name: str, **template: Any) -> dict[str, Any]:
+        return {**spec(name), "TaskTemplate": template}
+
+    def mounting(name: str, **mount: Any) -> dict[str, Any]:
+        return with_template(name, ContainerSpec={"Mounts": [{"Source": "data", **mount}]})
+
+    a, b, c = spec("a", 1), spec("b", 2), spec("c")
+    assert groups(a, b, c) == "a b c"
+    assert groups(a, spec("b", after="a"), spec("c", after="a")) == "a | b c"
+    assert groups(a, with_template("b", Pyswarm={"NetworkService": "a"})) == "a | b"
+    assert groups(a, spec("new"), b, c) == "a | new | b c"
+    assert groups(a, b, c, b=spec("b", 3)) == "a | b | c"
+    assert groups(a, with_template("b", Networks=[{"IPv4Address": "10.0.0.2"}]), c) == "a | b | c"
+    assert groups(a, mounting("b"), c, b=spec("b")) == "a | b | c"
+    assert groups(mounting("a", Type="volume"), mounting("b", Type="volume", ReadOnly=True), c) == "a | b c"
+    assert groups(*(mounting(name, Type="bind", ReadOnly=True) for name in "ab")) == "a b"
+    assert groups(*({**spec(name), "Labels": {"pyswarm.domain": f"a.test/{name}"}} for name in "ab")) == "a | b"
+    named, stored = (with_template("b", Networks=[{"Target": net, "Aliases": ["b"]}]) for net in ("app_net", "id"))
+    assert groups(a, named, b=stored) == "a b"
+    assert groups(a, named, b=spec("b")) == "a | b"
