@@ -241,7 +241,13 @@ class Groups:
         """
         if not slot.number or slot.service_id not in self._sidecar_links:
             return set()
-        return {Slot(service_id, slot.number) for service_id in self._sidecar_links[slot.service_id]}
+        linked = (Slot(service_id, slot.number) for service_id in self._sidecar_links[slot.service_id])
+        return {other for other in linked if self._joins(slot, other) or self._joins(other, slot)}
+
+    def _joins(self, sidecar: Slot, owner: Slot) -> bool:
+        """Returns whether the version that the slot ``sidecar`` is to run uses the namespace of ``owner``."""
+        version = versions_of(self._services[sidecar.service_id]).for_slot(sidecar.number)
+        return owner_name(version.spec) == self._services[owner.service_id].spec.name
 
     def _proxy_peers(self, slot: Slot) -> set[Slot]:
         """Returns all slots of the Traefik proxies in front of the slot's service and, if that service is such a
@@ -386,17 +392,18 @@ class Groups:
 
     @cached_property
     def _sidecar_links(self) -> dict[str, list[str]]:
-        """The ids of the services that share a network namespace, by service id: for a sidecar its owner, and for
-        an owner its sidecars. Global services are left out, because their tasks' nodes are fixed.
+        """The ids of the services that share a network namespace, by service id: for a sidecar the owner of each
+        version, and for an owner its sidecars. Global services are left out, because their tasks' nodes are fixed.
         """
         services = [service for service in self._services.values() if not service.spec.mode.is_global]
         named = {service.spec.name: service for service in services}
         found: dict[str, list[str]] = {}
         for service in services:
-            owner = named.get(name) if (name := owner_name(service.spec)) else None
-            if owner is not None and same_stack(service.spec.labels, owner):
-                found.setdefault(owner.id, []).append(service.id)
-                found.setdefault(service.id, []).append(owner.id)
+            for version in versions_of(service).running:
+                owner = named.get(name) if (name := owner_name(version.spec)) else None
+                if owner is not None and same_stack(service.spec.labels, owner):
+                    found.setdefault(owner.id, []).append(service.id)
+                    found.setdefault(service.id, []).append(owner.id)
         return found
 
     @cached_property

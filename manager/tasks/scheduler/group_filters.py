@@ -43,8 +43,9 @@ class GroupFilters:
             running[task.service_id][is_canary(group.services[task.service_id], task.slot)] = requirements
         self._owners: dict[Filter, Service] = {}
         for service in sorted(group.services.values(), key=lambda service: service.spec.name):
+            number = next((slot.number for slot in group.slots if slot.service_id == service.id), 1)
             versions = list(running[service.id].values()) or [
-                replace(requirements_of(next_task(service, 1)), host_ports=(), max_replicas=0)
+                replace(requirements_of(_next_task(service, number)), host_ports=(), max_replicas=0)
             ]
             for requirements in versions:
                 own = replace(requirements, nano_cpus=0, memory_bytes=0, generic=(), new_volumes=())
@@ -78,11 +79,11 @@ def wanted_tasks(group: Group) -> list[Task]:
     were scaled away.
     """
     slots = ((group.services[service_id], number) for service_id, number in group.slots)
-    return [
-        next_task(service, number, version=versions_of(service).for_slot(number))
-        for service, number in slots
-        if number <= slot_count(service)
-    ]
+    return [_next_task(service, number) for service, number in slots if number <= slot_count(service)]
+
+
+def _next_task(service: Service, number: int) -> Task:
+    return next_task(service, number, version=versions_of(service).for_slot(number))
 
 
 def ignores_memory_limits(group: Group, node: Node) -> bool:

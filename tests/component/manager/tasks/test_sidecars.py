@@ -32,6 +32,7 @@ from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.service import CANARY_LABEL, GlobalService, ReplicatedJob
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.services import ServiceChanges
+from pyswarm.manager.resources.volume_records.groups import Slot, groups_in
 from pyswarm.manager.tasks.orchestrator.actions import SCALED_DOWN
 
 GIB = 2**30
@@ -121,8 +122,7 @@ async def test_sidecars_follow_an_update_and_a_rollback_whatever_their_restart_p
 
 async def test_a_canary_that_finds_no_node_does_not_hold_up_the_stable_replicas(hosts: Hosts) -> None:
     def sidecar(gib: int) -> ServiceSpec:
-        spec = member("p_app", "p_vpn", gib=gib, replicas=3)
-        return replace(spec, labels=spec.labels | {CANARY_LABEL: "1"})
+        return with_canary(member("p_app", "p_vpn", gib=gib, replicas=3))
 
     await up(hosts, member("p_vpn", replicas=3), sidecar(gib=0), sidecar(gib=9))
     node_id = wanted(hosts, "p_vpn")[2].node_id
@@ -130,6 +130,32 @@ async def test_a_canary_that_finds_no_node_does_not_hold_up_the_stable_replicas(
     await hosts.clock.advance(30)
     moved = [task for name in ("p_vpn", "p_app") for task in wanted(hosts, name) if task.slot == 3]
     assert [(task.status.state, task.node_id != node_id) for task in moved] == [(TaskState.RUNNING, True)] * 2
+
+
+def with_canary(spec: ServiceSpec) -> ServiceSpec:
+    return replace(spec, labels=spec.labels | {CANARY_LABEL: "1"})
+
+
+@pytest.mark.parametrize(("stable", "canary"), [("", "p_vpn"), ("p_vpn", "")], ids=["joins", "leaves"])
+async def test_a_slot_is_grouped_by_its_own_version(hosts: Hosts, stable: str, canary: str) -> None:
+    versions = (with_canary(member("p_app", owner, replicas=2)) for owner in (stable, canary))
+    await up(hosts, member("p_vpn", replicas=2), *versions)
+    app, groups = hosts.store.view.services.find("p_app"), groups_in(hosts.store.view)
+    assert [len(groups.of_slot(Slot(app.id, number)).slots) == 2 for number in (1, 2)] == [
+        bool(canary),
+        bool(stable),
+    ]
+
+
+async def test_the_last_stable_replica_does_not_get_the_constraints_of_a_removed_canary(hosts: Hosts) -> None:
+    stable = with_canary(member("p_app", "p_vpn", replicas=2))
+    nowhere = Placement(constraints=("node.hostname==none",))
+    canaries = (with_canary(member("p_app", "p_vpn", replicas=count, placement=nowhere)) for count in (2, 1))
+    await up(hosts, member("p_vpn", replicas=2), stable, *canaries)
+    (task,) = wanted(hosts, "p_app")
+    await hosts.agents.set_availability(task.node_id, NodeAvailability.DRAIN)
+    await hosts.clock.advance(30)
+    assert [(each.slot, each.status.state) for each in wanted(hosts, "p_app")] == [(2, TaskState.RUNNING)]
 
 
 async def test_an_update_of_the_sidecar_leaves_the_owner_even_on_a_full_node(hosts: Hosts) -> None:
