@@ -307,11 +307,14 @@ class VolumeRequests:
         return lambda _world: ("GET", f"/pyswarm/{path}", None)
 
 
-def is_taken(response: Response) -> bool:
-    """Whether it is one of the refusals that may differ, and says no more than that."""
+def is_taken(response: Response, body: Any) -> bool:
+    """Whether the response to a request's ``body`` is one of the refusals that may differ, and says no more."""
     if not response.text.startswith(('{"message"', '{"Kind"')):
         return False
     message = response.json.get("message") or response.json.get("Message") or ""
+    for spec in body.get("Services", [body]) if body else ():
+        # A volume that is named after its service has a name of another stack if the service has one.
+        message = message.replace("{{.Service.Name}}", spec.get("Name", ""))
     return bool(TAKEN.search(message)) and not re.search(r"\b[0-9a-z]{25}\b", message)
 
 
@@ -391,10 +394,11 @@ class Run:
         for_alone, for_crowded = request(alone), request(crowded)
         response = await crowded.operator(*for_crowded)
         self._history.append(f"{json.dumps(for_crowded)} -> {response.status}")
-        seen["taken" if is_taken(response) else response.status] += 1
+        may_differ = is_taken(response, for_crowded[2])
+        seen["taken" if may_differ else response.status] += 1
         if response.status < 300 and response.text:
             seen[for_crowded[1].partition("?")[0].rpartition("/")[2]] += 1
-        if not is_taken(response):
+        if not may_differ:
             expected = alone.normalised(await alone.operator(*for_alone))
             found = crowded.normalised(response)
             assert found == expected, "\n".join([*self._history, found.text, expected.text])
