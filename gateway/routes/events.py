@@ -1,9 +1,11 @@
 """The endpoint ``/events``. A manager streams the events of the cluster and of its engine, and any other node only
 those of its engine. Viewers and operators get no events of the engine.
+
+A client that follows only the swarm's events gets them from when the node becomes a manager.
 """
 
 import re
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from aiohttp import web
 
@@ -49,13 +51,22 @@ def _formatted(lines: bytes, kind: str) -> bytes:
     return lines if kind != _SEQUENCE else _RECORD + lines[:-1].replace(b"\n", b"\n" + _RECORD) + b"\n"
 
 
+def _follows_only_swarm(request: web.Request) -> bool:
+    """Returns whether the client follows the events of the scope ``swarm`` without an end, and no others."""
+    # The engine may know filters that the gateway does not.
+    with suppress(InvalidArgument):
+        scopes = filters.parse(request.query.get("filters"), KNOWN).get("scope", ())
+        return set(scopes) == {"swarm"} and not request.query.get("until")
+    return False
+
+
 async def events(request: web.Request) -> web.StreamResponse:
     """Streams events to the client: past events from the query's ``since`` on, and then new events until
     ``until``.
     """
     backend = request.app[BACKEND]
     info = await backend.node.info()
-    if not info.is_manager:
+    if not (info.is_manager or _follows_only_swarm(request)):
         return await backend.forward(request, endless=True)
     wanted = EventFilter(filters.parse(request.query.get("filters"), KNOWN), with_engine=may_use_engine(request))
     if not wanted.wants_cluster:

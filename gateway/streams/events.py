@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from pyswarm.common.errors import NotAManager, PyswarmError, Unavailable
+from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -174,7 +174,7 @@ class EventStream:
         last: int,
     ) -> None:
         """Puts the events of one source, the cluster or the engine, into the queue ``waiting``. When the source's
-        stream breaks off, reopens it after the last event. Returns only if this node is no longer a manager.
+        stream breaks off, reopens it after the last event. A node that is no manager may become one later.
         """
         reason = ""
         while True:
@@ -184,8 +184,6 @@ class EventStream:
                         await waiting.put(line)
                         last, reason = max(last, time_ns), ""
                 new_reason = "the stream ended"
-            except NotAManager:
-                return
             except PyswarmError as exc:
                 new_reason = str(exc)
             if not reason:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 from urllib.parse import quote
 
 import aiohttp
@@ -283,6 +284,20 @@ async def test_a_worker_passes_requests_for_events_to_its_engine(events: Events)
     )
     events.rig.engine.events = [engine_event(1)]
     assert await events.get(since="1", until="5", filters={"colour": ["red"]}) == (200, [engine_event(1)])
+
+
+async def test_the_swarms_events_arrive_once_the_node_is_a_manager(
+    events: Events, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = events.rig.node
+    await node.leave(force=True)
+    monkeypatch.setattr(node, "info", info := AsyncMock(wraps=node.info))
+    async with events.watch(since=str(NOW_S), filters={"scope": ["swarm"]}) as found:
+        await until(lambda: info.await_count > 3, "the gateway has asked again")
+        node.become("manager")
+        events.rig.control.happen(cluster_event(1))
+        await until(lambda: found, "an event")
+        assert actions(found) == ["service create web"]
 
 
 # --- the clients
