@@ -33,7 +33,8 @@ from pyswarm.manager.tasks.orchestrator.details import ended_unasked, was_cut_sh
 
 #: A restart delay of this length is a schedule.
 _SCHEDULE_DELAY_S = 60.0
-_MAX_ERROR_CHARS = 150
+#: How much of each end of a long error is kept.
+_ERROR_END_CHARS = 150
 _CAUSE_WORDS = {
     TaskCause.OUT_OF_MEMORY: "out of memory",
     TaskCause.UNHEALTHY: "its health check failed",
@@ -124,9 +125,10 @@ def _crash_text(task: Task) -> str:
     is_lost = status.state is TaskState.FAILED and exit_code == 0 and _CAUSE_WORDS.keys().isdisjoint(status.causes)
     if exit_code is None or is_lost:
         error = without_task_prefix(status.err or status.message)
-        # An engine's error begins with the layers that have passed it on, and ends with the reason.
-        if len(error) > _MAX_ERROR_CHARS:
-            error = f"... {error[-_MAX_ERROR_CHARS:].split(' ', 1)[-1]}"
+        # An error begins with what has failed and ends with the reason. Between them are the engine's layers.
+        if len(error) > 2 * _ERROR_END_CHARS:
+            start, end = error[:_ERROR_END_CHARS].rsplit(" ", 1)[0], error[-_ERROR_END_CHARS:].split(" ", 1)[-1]
+            error = f"{start} ... {end}"
         return f"{'Failed' if is_lost else 'Could not start'}: {one_line(error, MAX_TEXT_CHARS)}"
     if status.state is TaskState.COMPLETE:
         return "Exited with code 0"

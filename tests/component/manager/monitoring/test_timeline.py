@@ -152,12 +152,13 @@ def test_a_new_version_or_a_pause_begins_a_new_line_and_a_planned_exit_has_none(
         assert texts(world, name, kind="crash") == []
 
 
-def test_a_task_that_cannot_start_is_told_with_the_end_of_its_error_and_without_a_log(world: World) -> None:
-    error = f"{'failed to create task: ' * 20}no such file or directory"
+def test_a_task_that_cannot_start_is_told_with_both_ends_of_its_error_and_without_a_log(world: World) -> None:
+    error = f"cannot mount /srv: {'failed to create task: ' * 20}no such file or directory"
     with mock.patch("support.simulated.agents._refusal", return_value=error):
         create(world, "web", "--restart-condition=none")
     (line,) = lines(world, "h1")
-    assert line["Event"].startswith("Could not start: ... ")
+    assert line["Event"].startswith("Could not start: cannot mount /srv: failed")
+    assert " ... " in line["Event"]
     assert line["Event"].endswith("task: no such file or directory (on h1)")
 
 
