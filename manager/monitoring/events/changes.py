@@ -178,8 +178,13 @@ def _service_changes(old: Service, new: Service) -> dict[str, str]:
     if old.spec.mode.replicated is not None and new.spec.mode.replicated is not None:
         _add_if_changed(changes, "replicas", old.spec.replicas, new.spec.replicas)
     _add_if_changed(changes, "stopped", str(old.stopped is not None).lower(), str(new.stopped is not None).lower())
+    # Docker's states cannot tell this wait from an update that has failed.
+    _add_if_changed(
+        changes, "awaitspromotion", str(old.awaits_promotion).lower(), str(new.awaits_promotion).lower()
+    )
     if new.update_status is not None:
-        if old.update_status is None:
+        has_failed_in_wait = old.awaits_promotion and not new.awaits_promotion and new.update_state == "paused"
+        if old.update_status is None or has_failed_in_wait:
             changes["updatestate.new"] = new.update_status.docker_state
         else:
             _add_if_changed(changes, "updatestate", old.update_status.docker_state, new.update_status.docker_state)

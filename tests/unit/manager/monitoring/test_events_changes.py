@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.causes import UpdateCause, UpdateFacts
 from pyswarm.common.types import (
     ClusterEvent,
     Config,
@@ -106,6 +107,13 @@ def test_events_of_a_secret_contain_no_payload() -> None:
     assert changes(secret, changed) == {"name": "key"}
 
 
+WAITING = replace(a_service(), update_status=UpdateStatus(facts=UpdateFacts(UpdateCause.AWAITS_PROMOTION)))
+
+
+def promotion_wait(old: str, new: str) -> dict[str, str]:
+    return {"awaitspromotion.old": old, "awaitspromotion.new": new}
+
+
 @pytest.mark.parametrize(
     ("old", "new", "attributes"),
     [
@@ -117,6 +125,9 @@ def test_events_of_a_secret_contain_no_payload() -> None:
             a_service(update="completed"),
             {"updatestate.old": "updating", "updatestate.new": "completed"},
         ),
+        (a_service(), WAITING, {"updatestate.new": "paused", **promotion_wait("false", "true")}),
+        (WAITING, a_service(update="paused"), {"updatestate.new": "paused", **promotion_wait("true", "false")}),
+        (WAITING, a_service(), promotion_wait("true", "false")),
         (a_node(), a_node(NodeState.DOWN), {"state.old": "ready", "state.new": "down"}),
         (
             a_node(manager=True),
