@@ -40,7 +40,6 @@ EARLIER_LINES = 5000
 MAX_EARLIER_LINES = 50_000
 #: By how much a node's clock may be ahead of the manager's, for its earlier lines to be recognized as such.
 _CLOCK_MARGIN_S = 60
-MAX_LINE_BYTES = 4096
 
 
 class _LogSource(NamedTuple):
@@ -178,7 +177,7 @@ def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames, tail:
             yield names.of(origin)
         task_id, time_text = task_ids[context], line_time.decode(errors="replace")
         if source.task_id in ("", task_id):
-            yield [time_text, task_id, stream == STDERR, _shortened(text)]
+            yield [time_text, task_id, stream == STDERR, text.rstrip(b"\r\n").decode(errors="replace")]
             if tail.is_reached_by(task_id, time_text):
                 yield {"Cut": task_id}
 
@@ -198,16 +197,6 @@ def _encoded(data: Iterator[bytes], source: _LogSource, names: _TaskNames, tail:
             batch.clear()
     except CliError as exc:
         yield _json_lines([*batch, {"Error": str(exc)}])
-
-
-def _shortened(text: bytes) -> str:
-    """Decodes a log line without its line end. A line beyond ``MAX_LINE_BYTES`` is cut, and says how much is
-    missing.
-    """
-    text = text.rstrip(b"\r\n")
-    more_bytes = len(text) - MAX_LINE_BYTES
-    rest = f" … and {more_bytes:,} more bytes" if more_bytes > 0 else ""
-    return text[:MAX_LINE_BYTES].decode(errors="replace") + rest
 
 
 def _json_lines(values: list[Any]) -> bytes:

@@ -9,7 +9,11 @@ from collections.abc import Set
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
+from pyswarm.cli.dashboard.downtime import order_of
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
+from pyswarm.cli.tasks.canaries import has_canaries
 from pyswarm.cli.tasks.states import (
     has_failed,
     is_being_removed,
@@ -18,6 +22,8 @@ from pyswarm.cli.tasks.states import (
     state_of,
     waits_for,
 )
+from pyswarm.common.services.spec_changes import spec_changes
+from pyswarm.common.types import ServiceSpec
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
@@ -25,8 +31,8 @@ if TYPE_CHECKING:
 
 def rolling_update(request: PageRequest) -> Any:
     """Returns the progress of a service's latest update: its ``UpdateStatus`` as ``Status``, the old and new task
-    of each replica as ``Slots``, and a description of what has changed as ``Change``. Returns None if the service
-    does not exist or has no update status.
+    of each replica as ``Slots``, a description of what has changed as ``Change``, and the update's ``Order``.
+    Returns None if the service does not exist or has no update status.
     """
     service_id = request.params["id"]
     query = {"stale": "1"} if request.query.get("stale") else {}
@@ -41,7 +47,14 @@ def rolling_update(request: PageRequest) -> Any:
         new = client.listed("tasks", {"service": [service_id], "_up-to-date": ["true"]}, **query)
     # The API leaves out the facts of a message that has none.
     shown = {"Pyswarm": {}, **status}
-    return {"Status": shown, **progress(tasks, {task["ID"] for task in new}, status.get("StartedAt"))}
+    found = progress(tasks, {task["ID"] for task in new}, status.get("StartedAt"))
+    spec = msgspec.convert(services[0]["Spec"], ServiceSpec)
+    if has_canaries(services[0]):
+        # The newest task may come from a restart during the wait, and then does not tell what awaits promotion.
+        stable = msgspec.convert(services[0]["PreviousSpec"], ServiceSpec)
+        found["Change"] = ", ".join(map(str, spec_changes(stable, spec)))
+    order = order_of(spec, new, is_rollback=status["State"].startswith("rollback"))
+    return {"Status": shown, "Order": order, **found}
 
 
 def progress(tasks: list[Task], up_to_date: Set[str], started_at: str | None) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlsplit
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
-from pyswarm.cli.dashboard import actions, logs, project_data, rolling_update, shell
+from pyswarm.cli.dashboard import actions, downtime, logs, project_data, rolling_update, shell
 from pyswarm.cli.dashboard.changes import EVENT_FILTERS
 from pyswarm.cli.dashboard.connections import daemon_time_s
 from pyswarm.cli.dashboard.request import PageRequest, PageRoute
@@ -46,6 +46,7 @@ PASSED_ON = (
     "GET /pyswarm/networks/refused",
     "GET /pyswarm/projects/{name}/deployments",
     "POST /pyswarm/domains/renew",
+    "POST /pyswarm/services/{ref}/promote",
 )
 #: How long a poll for events waits. It is short, as the request of a page that was closed waits just as long.
 _POLL_TIMEOUT_S = 20.0
@@ -161,6 +162,7 @@ ROUTES = (
     PageRoute("GET", "/pyswarm/timeline", timeline),
     *(_passed_on(*call.split()) for call in PASSED_ON),
     *actions.ROUTES,
+    *downtime.ROUTES,
     *logs.ROUTES,
     *project_data.ROUTES,
     *rolling_update.ROUTES,

@@ -28,6 +28,15 @@ services:
     deploy: {placement: {constraints: [node.hostname == h2]}}
 volumes: {data: {}, thumbnails: {}}
 """
+BLOG = """
+services:
+  web:
+    image: busybox:latest
+    init: true
+    command: sleep 3600
+    environment: [RELEASE=%d]
+    deploy: {replicas: 2, update_config: {monitor: 1s}, labels: {pyswarm.update.canary: "1"}}
+"""
 
 
 def pyswarm(swarm: Cluster, *argv: str) -> str:
@@ -64,6 +73,12 @@ def row(page: Page, table_name: str, text: str) -> Locator:
     return table(page, table_name).get_by_role("row").filter(has_text=text)
 
 
+def fits_its_width(page: Page) -> bool:
+    """Returns whether no table has to be scrolled sideways."""
+    is_whole = "box => box.scrollWidth <= box.clientWidth"
+    return all(scroller.evaluate(is_whole) for scroller in page.locator(".table-scroll").all())
+
+
 def test_the_first_screen_lists_the_hosts_and_stacks(page: Page) -> None:
     expect(table(page, "Hosts").locator("tbody tr")).to_have_text([re.compile(f"^h{n}ready") for n in (1, 2)])
     expect(row(page, "Stacks", "shop")).to_contain_text(re.compile("healthy.*2/2 running"))
@@ -73,10 +88,10 @@ def test_the_first_screen_lists_the_hosts_and_stacks(page: Page) -> None:
 
 def test_a_phone_shows_whole_rows_and_the_other_columns_on_request(page: Page) -> None:
     page.set_viewport_size(PHONE)
-    for view, text in {"/": "2/2", "/nodes": "h2", "/volumes": "Back up", "/services": LONG_NAME}.items():
+    views = {"/": "2/2", "/nodes": "h2", "/volumes": "Back up", "/events": LONG_NAME, "/services": LONG_NAME}
+    for view, text in views.items():
         shows(page, view, text)
-        for scroller in page.locator(".table-scroll").all():
-            assert scroller.evaluate("box => box.scrollWidth <= box.clientWidth"), scroller.inner_text()
+        assert fits_its_width(page), view
     memory = page.get_by_role("columnheader", name="Memory")
     expect(memory).to_have_count(0)
     button(page, "More columns").click()
@@ -98,6 +113,7 @@ def test_a_list_keeps_its_order_page_and_position(page: Page) -> None:
     visit(page, "/services")
     for name in ("Name", "Name", "Next"):
         page.get_by_role("button", name=name).click()
+    expect(page.get_by_role("link", name="s69", exact=True)).to_be_in_viewport()
     page.get_by_role("link", name="s25", exact=True).click()
     expect(page.get_by_role("heading", name="s25")).to_be_in_viewport()
     page.go_back()
@@ -140,6 +156,67 @@ def test_dialogs_say_what_will_go_down(page: Page) -> None:
     visit(page, "/nodes/h2")
     button(page, "Drain").click()
     expect(dialog.locator("strong")).to_have_text("shop_db")
+
+
+def test_a_canary_is_marked_and_promoted_and_its_stack_goes_back(
+    swarm: Cluster, page: Page, tmp_path: Path
+) -> None:
+    main, dialog, file = page.get_by_role("main"), page.get_by_role("dialog"), tmp_path / "stack.yml"
+    for release in (1, 2):
+        file.write_text(BLOG % release)
+        pyswarm(swarm, "stack", "deploy", "--detach=false", "--resolve-image=never", f"-c{file}", "blog")
+    pyswarm(swarm, "service", "update", "--force", "blog_web")
+    page.set_viewport_size(PHONE)
+    for view in ("/", "/services/blog_web"):
+        shows(page, view, "pyswarm stack rollback blog")
+        command = main.locator("code", has_text="pyswarm stack promote blog")
+        command.scroll_into_view_if_needed()
+        expect(command).to_be_in_viewport(ratio=1)
+    expect(main.get_by_role("definition").first).to_have_text("env RELEASE")
+    expect(row(page, "Tasks", "canary")).to_have_text([re.compile("running")])
+    button(page, "Roll back").click()
+    expect(dialog).to_contain_text(re.compile("only blog_web.*stack rollback blog 1.*service rollback blog_web"))
+    page.keyboard.press("Escape")
+
+    act(page, "Promote", "pyswarm service promote blog_web")
+    expect(main).to_contain_text("update completed")
+    expect(row(page, "Tasks", "canary")).to_have_count(0)
+    shows(page, "/events?q=blog_web", "awaits promotion")
+    expect(main).not_to_contain_text("paused")
+    assert fits_its_width(page)
+
+    shows(page, "/stacks/blog", "pyswarm stack rollback blog 1")
+    wait_until(lambda: swarm.get("/pyswarm/projects/blog/deployments")[-1]["State"] == "healthy", 60, "it is up")
+    pyswarm(swarm, "stack", "rollback", "blog", "1")
+    expect(main).to_contain_text("pyswarm stack rollback blog 2")
+
+    # After a rollback from a release that has failed, the last healthy deployment is the one that runs again.
+    history = swarm.get("/pyswarm/projects/blog/deployments")
+    history[0]["IsRollbackTarget"], history[1]["IsRollbackTarget"], history[1]["State"] = True, False, "failed"
+    page.route("**/deployments*", lambda route: route.fulfill(json=history))
+    expect(table(page, "History")).to_contain_text("failed")
+    expect(main).not_to_contain_text("pyswarm stack rollback")
+    pyswarm(swarm, "stack", "rm", "blog")
+
+
+def test_the_timeline_tells_a_name_from_a_longer_one(swarm: Cluster, page: Page) -> None:
+    for name in ("web", "web2"):
+        create(swarm, name, "true", "--replicas=0")
+    names = table(page, "Timeline").locator("strong")
+    visit(page, "/timeline?q=web2")
+    expect(names).to_have_text(["web2"])
+    visit(page, "/timeline?q=web")
+    expect(names.filter(has_text=re.compile("^web"))).to_have_text(["web"])
+    pyswarm(swarm, "service", "rm", "web", "web2")
+
+
+def test_a_search_finds_the_end_of_a_long_line(swarm: Cluster, page: Page) -> None:
+    create(swarm, "wordy", "echo $(seq 2000) needle; sleep 3600")
+    shows(page, "/logs?service=wordy", "more characters")
+    expect(page.get_by_role("log")).not_to_contain_text("needle")
+    page.get_by_label("Search the logs").fill("needle")
+    expect(page.get_by_role("log").locator("mark")).to_have_text("needle")
+    pyswarm(swarm, "service", "rm", "wordy")
 
 
 def test_a_log_is_searched_and_follows_a_new_service_of_its_stack(swarm: Cluster, page: Page) -> None:
@@ -213,7 +290,7 @@ def test_a_crash_loop_stays_marked_and_the_timeline_leads_to_its_first_log(swarm
     page.set_viewport_size(PHONE)
     shows(page, "/timeline?q=crashing&since=7d", "Log of the first crash")
     expect(row(page, "Timeline", "Log of the first crash")).to_contain_text("exit code 3")
-    assert page.locator(".table-scroll").evaluate("box => box.scrollWidth <= box.clientWidth")
+    assert fits_its_width(page)
     page.get_by_role("link", name="Log of the first crash").click()
     expect(page.get_by_role("log")).to_contain_text("out of luck")
     expect(page.get_by_label("Source of the logs")).to_contain_text("Task crashing.1@h")
@@ -232,6 +309,9 @@ def test_a_removed_project_with_data_has_a_link(swarm: Cluster, page: Page, tmp_
 def test_no_task_of_a_lost_host_is_green(swarm: Cluster, page: Page) -> None:
     shell = page.get_by_role("link", name="Shell in shop_db.1")
     db_id = swarm.get("/services/shop_db")["ID"]
+    create(swarm, "everywhere", "echo started; sleep 3600", "--mode=global", "--update-monitor=1s")
+    swarm.wait_running("everywhere", 2)
+    pyswarm(swarm, "service", "update", "--force", "everywhere")
     visit(page, "/services/shop_db")
     expect(shell).to_be_visible()
     wait_until(lambda: db_id in swarm.get("/pyswarm/usage")["Services"], 60, "the service has a usage")
@@ -243,3 +323,7 @@ def test_no_task_of_a_lost_host_is_green(swarm: Cluster, page: Page) -> None:
     visit(page, "/")
     expect(table(page, "Hosts").locator("tbody tr").first).to_contain_text("h2down")
     expect(row(page, "Stacks", "shop")).to_contain_text("errorNode h2 is down")
+    expect(page.locator(".problem").first).to_be_in_viewport(ratio=1)
+    shows(page, "/services/everywhere/update", "1 up to date1 on a lost host")
+    row(page, "Slots", "host down").get_by_role("link", name="Logs").last.click()
+    expect(page.get_by_role("log")).to_contain_text("No line has arrived")

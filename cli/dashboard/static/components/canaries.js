@@ -1,10 +1,10 @@
-// Lists the updates whose canaries await promotion.
+// Shows the updates whose canaries await promotion, with their figures and the commands that end the wait.
 
+import { status } from "../lib/api.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
 import { Card } from "./page.js";
 import { Ago, Command } from "./parts.js";
-import { Table } from "./table.js";
 
 const figures = ({ Version, Requests, Errors, ErrorShare, P95Ms }) => [
   `${Version}: ${Requests} ${Requests === 1 ? "request" : "requests"}`,
@@ -17,15 +17,23 @@ const Traffic = ({ traffic: { Versions = [], Note = "" } = {} }) => html`
   ${Versions.map((version) => html`<div>${figures(version)}</div>`)}
   ${Note && html`<div class="muted">${Note}</div>`}`;
 
-const COLUMNS = [
-  { title: "Service", cell: (notice) => html`<a href=${href(`/services/${notice.Service}`)}><strong>${notice.Service}</strong></a>` },
-  { title: "Began", cell: (notice) => html`<${Ago} time=${notice.Since} />` },
-  { title: "Requests", cell: (notice) => html`<${Traffic} traffic=${notice.Traffic} />` },
-  { title: "To go on", cell: (notice) => html`<${Command} text=${notice.Commands[0]} />` },
-  { title: "To go back", cell: (notice) => html`<${Command} text=${notice.Commands[1]} />` },
-];
+function Notice({ notice: { Service, Title, Since, Traffic: traffic, Commands } }) {
+  const to = href(`/services/${encodeURIComponent(Service)}`);
+  const actions = html`
+    <span class="muted">began <${Ago} time=${Since} /></span>
+    ${!location.hash.startsWith(href("/services/")) && html`<a href=${to}>Open the service</a>`}`;
+  return html`
+    <${Card} title=${Title} actions=${actions}>
+      <div class="canaries">
+        <div><h3 class="label">Requests</h3><${Traffic} traffic=${traffic} /></div>
+        <div><h3 class="label">To go on</h3><${Command} text=${Commands[0]} /></div>
+        <div><h3 class="label">To go back</h3><${Command} text=${Commands[1]} /></div>
+      </div>
+    <//>`;
+}
 
-export const Canaries = ({ rows = [] }) => rows.length > 0 && html`
-  <${Card} title="Canaries that await promotion" flush>
-    <${Table} label="canaries" rows=${rows} rowKey=${(notice) => notice.Service} columns=${COLUMNS} />
-  <//>`;
+/** Renders a card for each service that waits, or only for the services with these `names`. */
+export const Canaries = ({ names }) =>
+  (status.use().data?.Canaries ?? [])
+    .filter((notice) => !names || names.includes(notice.Service))
+    .map((notice) => html`<${Notice} key=${notice.Service} notice=${notice} />`);

@@ -5,7 +5,7 @@ import { command } from "../lib/format.js";
 import { html } from "../lib/ui.js";
 import { Card } from "./page.js";
 import { Ago, Badge, Command } from "./parts.js";
-import { stackOf } from "./services.js";
+import { nameOf, stackOf } from "./services.js";
 import { Table } from "./table.js";
 
 /** How often the history is polled, as a deployment's state changes without an event. */
@@ -33,24 +33,35 @@ const COLUMNS = [
   { title: "Changes", cell: (each) => html`<span class="long">${changesOf(each)}</span>` },
 ];
 
+/** Returns the number of the deployment that `number` stands for: its own, or that to which its rollbacks lead. */
+function originOf(number, history) {
+  const earlier = history.find((deployment) => deployment.Number === number)?.Note.RollbackTo;
+  return earlier ? originOf(earlier, history) : number;
+}
+
 /**
- * Returns the deployments of the stack or project to which `services` belong, and in `back` the command for its
- * rollback, if it has a deployment to return to.
+ * Returns the deployments of the stack or project to which `services` belong. If it can return to another deployment
+ * than the one that it runs, `target` is that deployment's number, and `back` the command.
  */
 function useHistory(services) {
   const name = stackOf(services[0]);
   const { data } = useApi(name && `/pyswarm/projects/${encodeURIComponent(name)}/deployments`, { everyMs: INTERVAL_MS });
-  const target = data?.find((deployment) => deployment.IsRollbackTarget);
+  const target = data?.find((deployment) => deployment.IsRollbackTarget)?.Number;
+  const last = data?.at(-1);
+  if (!target || (last.State === "healthy" && originOf(last.Number, data) === originOf(target, data))) return { data };
   const isProject = services.some(({ Spec }) => Spec.Labels?.[PROJECT_LABEL]);
   const words = isProject ? ["compose", "-p", name, "rollback"] : ["stack", "rollback", name];
-  return { data, back: target && html`<${Command} text=${command("pyswarm", ...words, target.Number)} />` };
+  return { data, target, back: html`<${Command} text=${command("pyswarm", ...words, target)} />` };
 }
 
-/** Says that a service's rollback does not undo the deployment of its stack or project, and names the command that does. */
+/** Says that a service's rollback leaves the rest of its stack or project alone, and names the command that does not. */
 export function StackRollback({ service }) {
-  const { back } = useHistory([service]);
-  return back && html`
-    <p class="notice warning">The other services of ${stackOf(service)} stay as they are. To undo the whole deployment, run this command instead:</p>
+  const { target, back } = useHistory([service]);
+  return html`
+    <p class="notice warning">
+      This rolls back only ${nameOf(service)}. The other services of ${stackOf(service)} stay as they are.
+      ${back && ` To return all of ${stackOf(service)} to deployment ${target}, cancel and run this command:`}
+    </p>
     ${back}`;
 }
 

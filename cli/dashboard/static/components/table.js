@@ -1,28 +1,39 @@
-import { count } from "../lib/format.js";
+import { count, patternOf } from "../lib/format.js";
 import { route, setQuery, useRemembered } from "../lib/router.js";
-import { html, useEffect } from "../lib/ui.js";
+import { html, useEffect, useRef } from "../lib/ui.js";
 
 const PAGE_ROWS = 50;
 const collator = new Intl.Collator("en", { numeric: true });
 
 export const compare = (a, b) => (typeof a === "string" && typeof b === "string" ? collator.compare(a, b) : (a ?? -1) - (b ?? -1));
 
-/** Returns whether `text` has all the words of `filter`, in any case. */
-export const matches = (filter, text) => filter.toLowerCase().split(/\s+/).every((word) => text.toLowerCase().includes(word));
+/**
+ * Returns a predicate for the texts that have all the words of `filter`, in any case. A word that is one of the `names`
+ * does not match a longer name, so that `web` does not find `web2`.
+ */
+export function matcher(filter, names = []) {
+  const known = new Set(names.map((name) => name.toLowerCase()));
+  const whole = (word) => (known.has(word) ? `(?<![\\w-])${patternOf(word)}(?![\\w-])` : patternOf(word));
+  const patterns = filter.toLowerCase().split(/\s+/).filter(Boolean).map((word) => new RegExp(whole(word), "i"));
+  return (text) => patterns.every((pattern) => pattern.test(text));
+}
 
 /**
  * Renders a sortable table that shows one page of `rows` at a time. A column has a `title`, `cell(row)`, and optionally
  * `sort(row)`, `numeric`, and `wide`, which hides the column in a narrow window until the user asks for it.
- * `search(row)` returns the text to which the filter is applied, and the filter is the URL's `q`. `onShown` gets the
- * keys of the page's rows. The order and the page are remembered under the `label`.
+ * `search(row)` returns the text to which the filter is applied, and the filter is the URL's `q`. `names(row)` returns
+ * the names that the filter matches only as a whole. `onShown` gets the keys of the page's rows. The order and the page
+ * are remembered under the `label`.
  */
-export function Table({ label, rows, rowKey, columns, search, empty, onShown, pageRows = PAGE_ROWS }) {
+export function Table({ label, rows, rowKey, columns, search, names, empty, onShown, pageRows = PAGE_ROWS }) {
   const filter = (search && route.use().query.q) || "";
   const [order, setOrder] = useRemembered(`${label} order`, null);
   const [wantedPage, setPage] = useRemembered(`${label} page`, 0);
   const [hasAllColumns, setAllColumns] = useRemembered(`${label} columns`, false);
+  const box = useRef();
 
-  const found = rows.filter((row) => !filter || matches(filter, search(row)));
+  const matches = filter && matcher(filter, names && rows.flatMap(names));
+  const found = rows.filter((row) => !filter || matches(search(row)));
   const sort = columns.find((column) => column.title === order?.title)?.sort;
   if (sort) found.sort((a, b) => order.sign * compare(sort(a), sort(b)));
   const lastPage = Math.max(Math.ceil(found.length / pageRows) - 1, 0);
@@ -45,13 +56,17 @@ export function Table({ label, rows, rowKey, columns, search, empty, onShown, pa
     if (wantedPage) setPage(0);
     setQuery({ q: event.target.value });
   };
+  const turnTo = (next) => () => {
+    setPage(next);
+    if (box.current.getBoundingClientRect().top < 0) box.current.closest(".card").scrollIntoView();
+  };
   return html`
     ${search && html`
       <div class="table-bar">
         <input type="search" placeholder="Filter (press /)" aria-label="Filter ${label}" value=${filter} onInput=${onInput} />
         <span class="muted" role="status">${filter && `${count(found.length)} of ${count(rows.length)}`}</span>
       </div>`}
-    <div class="table-scroll ${hasAllColumns ? "all-columns" : ""}">
+    <div ref=${box} class="table-scroll ${hasAllColumns ? "all-columns" : ""}">
       <table aria-label=${label}>
         <thead><tr>${columns.map(heading)}</tr></thead>
         <tbody>
@@ -66,7 +81,7 @@ export function Table({ label, rows, rowKey, columns, search, empty, onShown, pa
     ${lastPage > 0 && html`
       <div class="table-bar pages">
         <span class="muted">${count(page * pageRows + 1)}–${count(page * pageRows + shown.length)} of ${count(found.length)}</span>
-        <button type="button" disabled=${page === 0} onClick=${() => setPage(page - 1)}>Previous</button>
-        <button type="button" disabled=${page === lastPage} onClick=${() => setPage(page + 1)}>Next</button>
+        <button type="button" disabled=${page === 0} onClick=${turnTo(page - 1)}>Previous</button>
+        <button type="button" disabled=${page === lastPage} onClick=${turnTo(page + 1)}>Next</button>
       </div>`}`;
 }

@@ -28,6 +28,10 @@ export function TaskState({ state, desired, outage }) {
   return html`<${Badge} tone=${isStopping ? "warning" : TONES[state] ?? "busy"}>${isStopping ? "stopping" : state}<//>`;
 }
 
+/** Marks a task that is meant to run in one of the canary slots of `service`. A global service's slots are nodes. */
+export const CanaryBadge = ({ service, slot, task }) =>
+  isWanted(task) && service?.Pyswarm?.Canaries?.Slots.includes(String(slot ?? task.NodeID)) && html`<${Badge} tone="busy">canary<//>`;
+
 /** Returns the functions that give the `hostname` of a task's node, and its `outage` for `TaskState`. */
 export function useTaskHosts() {
   const { data } = useNodes();
@@ -41,13 +45,17 @@ export function useTaskHosts() {
   };
 }
 
-/** Renders the tasks of one service or node. `filter` is `service` or `node`, and `id` is that object's id. */
-export function Tasks({ filter, id }) {
+/** Renders the tasks of one `service` or `node`. */
+export function Tasks({ service, node }) {
+  const [filter, id] = service ? ["service", service.ID] : ["node", node.ID];
   const result = useApi("/tasks", { query: { filters: JSON.stringify({ [filter]: { [id]: true } }) }, on: ["task", "service"] });
   const { hostname, outage } = useTaskHosts();
   const user = useSession();
-  const state = ({ NodeID, Status, DesiredState, Pyswarm }) => html`
-    <${TaskState} state=${Status.State} desired=${DesiredState} outage=${outage({ NodeID })} />
+  const state = ({ NodeID, Slot, Status, DesiredState, Pyswarm }) => html`
+    <div class="toolbar">
+      <${TaskState} state=${Status.State} desired=${DesiredState} outage=${outage({ NodeID })} />
+      <${CanaryBadge} service=${service} slot=${Slot} task=${{ NodeID, DesiredState }} />
+    </div>
     ${(Status.Err || Pyswarm.WaitingFor) && html`<p class="task-note">${sentenceCase(taskError(Status.Err || Pyswarm.WaitingFor))}</p>`}`;
   const columns = [
     { title: "Name", sort: (task) => task.Pyswarm.Name, cell: (task) => html`<a href=${href(`/services/${task.ServiceID}`)}>${taskName(task.Pyswarm.Name)}</a>` },

@@ -7,6 +7,7 @@ import { html } from "../lib/ui.js";
 import { Card, Facts } from "./page.js";
 import { Ago, Badge } from "./parts.js";
 import { compare } from "./table.js";
+import { useTaskHosts } from "./tasks.js";
 
 /** With more slots than this, the bar has a segment for each phase instead of each slot. */
 const MAX_BAR_SLOTS = 60;
@@ -20,21 +21,27 @@ const STATES = {
   rollback_completed: ["warning", "rolled back"],
 };
 /** The tone of each phase of a slot. */
-export const PHASES = { "up to date": "ok", "in progress": "busy", failing: "error", outdated: "neutral" };
+export const PHASES = { "up to date": "ok", "in progress": "busy", failing: "error", "on a lost host": "warning", outdated: "neutral" };
 
-export function phaseOf({ New }) {
+/** Returns the phase of a slot. `outage` is that of `useTaskHosts`: nobody knows whether a task on a lost host runs. */
+export function phaseOf({ New }, outage) {
   if (!New) return "outdated";
+  if (!New.Error && New.State !== "complete" && ["down", "disconnected", "removed"].includes(outage(New))) return "on a lost host";
   return New.Error ? "failing" : ["running", "complete"].includes(New.State) ? "up to date" : "in progress";
 }
 
-export const useUpdate = (service) =>
-  useApi(service ? `/services/${service.ID}/progress` : null, { on: ({ Actor }) => [Actor.ID, Actor.Attributes["service.id"]].includes(service?.ID) });
+/** Returns a predicate for the events of a service and its tasks. */
+export const isAbout = (service) => ({ Actor }) => [Actor.ID, Actor.Attributes["service.id"]].includes(service?.ID);
+
+export const useUpdate = (service) => useApi(service ? `/services/${service.ID}/progress` : null, { on: isAbout(service) });
 
 const slotName = ({ Old, New }) => (New ?? Old).Name;
 export const inOrder = (slots) => slots.toSorted((a, b) => compare(slotName(a), slotName(b)));
 
+export const awaitsPromotion = (status) => status?.Pyswarm?.Cause === "awaits-promotion";
+
 /** Docker's API calls an update paused while its canaries await promotion. */
-const stateOf = (status) => (status.Pyswarm?.Cause === "awaits-promotion" ? "awaits_promotion" : status.State);
+const stateOf = (status) => (awaitsPromotion(status) ? "awaits_promotion" : status.State);
 
 export function UpdateBadge({ status }) {
   const [tone, text] = STATES[stateOf(status)] ?? ["neutral", status.State];
@@ -55,7 +62,8 @@ function reasonOf({ Status: { State, Message = "", Pyswarm: { Cause, TaskID, Kep
 }
 
 function Bar({ slots }) {
-  const phases = inOrder(slots).map(phaseOf);
+  const { outage } = useTaskHosts();
+  const phases = inOrder(slots).map((slot) => phaseOf(slot, outage));
   const totals = Object.keys(PHASES).map((phase) => [phase, phases.filter((each) => each === phase).length]).filter(([, total]) => total);
   const parts = slots.length > MAX_BAR_SLOTS ? totals : phases.map((phase) => [phase, 1]);
   return html`
@@ -65,10 +73,10 @@ function Bar({ slots }) {
     </div>`;
 }
 
-function settingsOf({ Spec, UpdateStatus }) {
+function settingsOf({ Spec, UpdateStatus }, order) {
   const config = Spec[UpdateStatus?.State.startsWith("rollback") ? "RollbackConfig" : "UpdateConfig"] ?? { Parallelism: 1 };
   const pace = config.Parallelism ? `${config.Parallelism} at a time` : "All at once";
-  return [pace, config.Delay && `${config.Delay / 1e9} s apart`, config.Order || "stop-first"].filter(Boolean).join(", ");
+  return [pace, config.Delay && `${config.Delay / 1e9} s apart`, order === "auto" ? "start-first where possible" : order].filter(Boolean).join(", ");
 }
 
 /**
@@ -76,7 +84,7 @@ function settingsOf({ Spec, UpdateStatus }) {
  * view of the slots.
  */
 export function UpdateSummary({ service, update, isLinked }) {
-  const { Status, Slots, Change } = update;
+  const { Status, Slots, Change, Order } = update;
   const reason = reasonOf(update);
   const link = isLinked && html`<a href=${href(`/services/${service.ID}/update`)}>Slot by slot</a>`;
   return html`
@@ -86,7 +94,7 @@ export function UpdateSummary({ service, update, isLinked }) {
         <${Bar} slots=${Slots} />
         <${Facts} items=${[
           ["Change", shortDigests(Change).replace(" -> ", " → ").replace(/^ForceUpdate$/, "Restart")],
-          ["Pace", settingsOf(service)],
+          ["Pace", settingsOf(service, Order)],
           ["Started", Status.StartedAt && html`<${Ago} time=${Status.StartedAt} />`],
           ["Completed", Status.CompletedAt && html`<${Ago} time=${Status.CompletedAt} />`],
         ]} />

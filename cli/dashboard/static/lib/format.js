@@ -63,6 +63,9 @@ export const shortDigests = (text) => text.replace(/@sha256:(\w{12})\w*/g, "@$1"
  */
 export const onHost = (host, name) => (host ? `${host}${name.startsWith("/") ? ":" : "/"}${name}` : name);
 
+/** Returns the regular expression that matches exactly `text`. */
+export const patternOf = (text) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+
 /** Joins words into a command line, and quotes those that a shell would not read literally. */
 export const command = (...words) =>
   words.map(String).map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)).join(" ");

@@ -12,12 +12,12 @@ import { html, useMemo, useState, useStylesheet } from "../lib/ui.js";
 const TYPES = ["service", "task", "node", "network", "secret", "config", "backup", "operation", "standby"];
 const PERIODS = { "1h": "Last hour", "24h": "Last day", "168h": "Last week", "": "All" };
 const PAST_TENSE = { create: "created", update: "updated", remove: "removed" };
-const NOT_DETAILS = new Set(["name", "service.id", "service.name", "node.id", "standby.id"]);
+const NOT_DETAILS = new Set(["name", "service.id", "service.name", "node.id", "standby.id", "awaitspromotion"]);
 const TONES = {
   error: ["failed", "rejected", "down", "unreachable", "unhealthy", "paused", "rollback_paused"],
   warning: ["rollback_started", "rollback_completed", "disconnected", "drain", "orphaned", "cancelled"],
   ok: ["current", "running", "ready", "completed", "complete", "reachable"],
-  busy: ["updating"],
+  busy: ["updating", "awaits_promotion"],
 };
 
 const timeColumn = {
@@ -42,13 +42,14 @@ function details(attributes, shownElsewhere) {
 
 function describeEvent({ Type, Action, Actor }, attributes) {
   const changed = Action === "update" && ["state", "updatestate", "reachability", "availability"].find((name) => attributes[`${name}.new`]);
-  const state = changed ? attributes[`${changed}.new`] : attributes["unhealthy.new"] ? "unhealthy" : Action === "update" && attributes.state;
+  // Docker's state of an update is `paused` while its canaries await promotion.
+  const state = attributes["awaitspromotion.new"] === "true" ? "awaits_promotion" : changed ? attributes[`${changed}.new`] : attributes["unhealthy.new"] ? "unhealthy" : Action === "update" && attributes.state;
   const isOfTask = Type === "task" && Action !== "update";
   const path = { service: `/services/${Actor.ID}`, task: `/services/${attributes["service.id"]}`, node: `/nodes/${Actor.ID}`, backup: "/volumes", operation: "/volumes", standby: "/volumes" }[Type];
   return {
     name: taskName(attributes.name ?? Actor.ID),
     path: Action !== "remove" && path,
-    what: state ? `${changed === "updatestate" && !/^(updating|rollback)/.test(state) ? "update " : ""}${state.replace("_", " ")}` : PAST_TENSE[Action] ?? Action,
+    what: state ? `${changed === "updatestate" && !/^(updating|rollback|awaits)/.test(state) ? "update " : ""}${state.replace("_", " ")}` : PAST_TENSE[Action] ?? Action,
     tone: Object.keys(TONES).find((tone) => TONES[tone].includes(state)),
     details: isOfTask ? "" : details(attributes, changed || "state"),
   };
@@ -73,15 +74,15 @@ export function Events({ query }) {
     timeColumn,
     { title: "Type", wide: true, sort: (row) => row.type, cell: (row) => row.type },
     { title: "Name", sort: (row) => row.name, cell: (row) => (row.path ? html`<a href=${href(row.path)}>${row.name}</a>` : row.name) },
-    { title: "Event", sort: (row) => row.what, cell: (row) => html`<${Badge} tone=${row.tone}>${row.what}<//>` },
-    { title: "Details", cell: (row) => html`<span class="event-details sentence">${row.details}</span>` },
+    // The details share this cell, so that they are on the screen of a phone too.
+    { title: "Event", sort: (row) => row.what, cell: (row) => html`<${Badge} tone=${row.tone}>${row.what}<//><span class="event-details">${row.details}</span>` },
   ];
   return html`
     <${Page} title="Events" actions=${html`<${Choice} label="Type of events" name="type" value=${type} options=${options} />${pause}`}>
       <${Loaded} result=${result}>${() => html`
         <${Card} flush>
           <${Table} label="events" rows=${shown} rowKey=${(row) => row.key} columns=${columns}
-            search=${(row) => `${row.type} ${row.name} ${row.what} ${row.details}`}
+            search=${(row) => `${row.type} ${row.name} ${row.what} ${row.details}`} names=${(row) => [row.name]}
             empty=${html`<${Empty} title="No such events yet">They appear here when something changes, such as the replicas of a <a href=${href("/services")}>service</a>.<//>`} />
         <//>`}
       <//>
@@ -126,7 +127,7 @@ export function Audit({ query }) {
         <${Card} flush>
           <${Table} label="changes" rowKey=${(row) => row.key} columns=${columns}
             rows=${rows.filter((row) => !query.result || (row.result === "ok") === (query.result === "ok"))}
-            search=${(row) => [row.who, row.type, row.action, row.name, row.changes, row.result, row.from, row.manager].join(" ")}
+            search=${(row) => [row.who, row.type, row.action, row.name, row.changes, row.result, row.from, row.manager].join(" ")} names=${(row) => [row.name]}
             empty=${html`<${Empty} title="Nothing in this period">Choose a longer one. The swarm keeps its last 10,000 changes and 10,000 refusals.<//>`} />
         <//>`}
       <//>

@@ -5,12 +5,16 @@ import { Card, Empty, Page } from "../components/page.js";
 import { Badge, Command } from "../components/parts.js";
 import { stackOf } from "../components/services.js";
 import { lines, status, useApi } from "../lib/api.js";
-import { capitalized, command, count, moment, plural, sentenceCase } from "../lib/format.js";
+import { capitalized, command, count, moment, patternOf, plural, sentenceCase } from "../lib/format.js";
 import { go, href, setQuery } from "../lib/router.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState, useStylesheet } from "../lib/ui.js";
 
 const KEPT_LINES = 5000;
+/** With long lines, the page keeps fewer, so that their text stays within this size. */
+const KEPT_CHARS = 20_000_000;
 const SHOWN_LINES = 500;
+/** How much of a line is shown. The search covers the whole line. */
+const SHOWN_CHARS = 4096;
 const RENDER_MS = 150;
 const RETRY_MS = 3000;
 const COLOURS = 4;
@@ -23,6 +27,12 @@ const printable = (text) =>
   text
     .replace(/\x1b\[[\d;]*m/g, "")
     .replace(/[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
+/** Returns as many of the last lines as the page keeps. */
+function lastOf(lines) {
+  let chars = 0;
+  return lines.slice(lines.findLastIndex((line) => (chars += line.text.length) > KEPT_CHARS) + 1).slice(-KEPT_LINES);
+}
 
 /**
  * Follows the log of a task, service or stack, and returns its latest lines, sorted by time, with the connection's
@@ -37,15 +47,17 @@ function useLog(source, serviceIds) {
     const state = { ...log };
     const tasks = new Map();
     let arrived = [];
+    let arrivedChars = 0;
     let number = 0;
     let request, renderTimer, retryTimer;
 
     function render() {
       clearTimeout(renderTimer);
       renderTimer = null;
-      state.isCut ||= state.lines.length + arrived.length > KEPT_LINES;
-      state.lines = [...state.lines, ...arrived].sort((a, b) => (a.time < b.time ? -1 : +(a.time > b.time))).slice(-KEPT_LINES);
-      arrived = [];
+      const all = [...state.lines, ...arrived].sort((a, b) => (a.time < b.time ? -1 : +(a.time > b.time)));
+      state.lines = lastOf(all);
+      state.isCut ||= state.lines.length < all.length;
+      [arrived, arrivedChars] = [[], 0];
       setLog({ ...state });
     }
     function update(changes) {
@@ -56,7 +68,7 @@ function useLog(source, serviceIds) {
       if (Array.isArray(value)) {
         const [time, id, isStderr, text] = value;
         if (time <= seenUntil.get(id)) overlapping.add(id);
-        else if (arrived.push({ key: number++, time, task: tasks.get(id), isStderr, text: printable(text) }) > KEPT_LINES) render();
+        else if (arrived.push({ key: number++, time, task: tasks.get(id), isStderr, text: printable(text) }) > KEPT_LINES || (arrivedChars += text.length) > KEPT_CHARS) render();
       } else if (value.Task && !tasks.has(value.Task)) {
         tasks.set(value.Task, { id: value.Task, label: [value.Name, value.Node].filter(Boolean).join("@"), colour: tasks.size % COLOURS });
         state.firstTask ??= tasks.get(value.Task);
@@ -102,8 +114,6 @@ function useLog(source, serviceIds) {
   return log;
 }
 
-const escaped = (word) => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
-
 /**
  * Parses a search into a filter for lines and a pattern for highlights. A term is a word or a phrase in double quotes.
  * A line passes if its text has all the terms, and none of the terms that begin with a minus.
@@ -114,7 +124,7 @@ function searchOf(text) {
     if (phrase || word) (minus ? unwanted : wanted).push(phrase || word);
   }
   return {
-    marks: wanted.length ? new RegExp(`(${wanted.map(escaped).join("|")})`, "i") : null,
+    marks: wanted.length ? new RegExp(`(${wanted.map(patternOf).join("|")})`, "i") : null,
     passes(line) {
       const lowered = line.text.toLowerCase();
       return wanted.every((term) => lowered.includes(term)) && !unwanted.some((term) => lowered.includes(term));
@@ -122,12 +132,30 @@ function searchOf(text) {
   };
 }
 
+/** Returns the part of a long line that is shown: its beginning, or else the text around its first match. */
+function excerptOf(text, marks) {
+  if (text.length <= SHOWN_CHARS) return { text };
+  const match = marks?.exec(text);
+  const start = match && match.index + match[0].length > SHOWN_CHARS ? Math.max(match.index - SHOWN_CHARS / 8, 0) : 0;
+  const more = text.length - start - SHOWN_CHARS;
+  return {
+    before: start > 0 && `${plural(start, "character")} … `,
+    text: text.slice(start, start + SHOWN_CHARS),
+    after: more > 0 && ` … and ${plural(more, "more character")}`,
+  };
+}
+
+function LineText({ line, marks }) {
+  const { before, text, after } = excerptOf(line.text, marks);
+  return html`<span>${before}${marks ? text.split(marks).map((part, index) => (index % 2 ? html`<mark>${part}</mark>` : part)) : text}${after}</span>`;
+}
+
 function Line({ line, marks, query: { q, stderr, since } }) {
   return useMemo(() => html`
     <div class="log-line ${line.isStderr ? "stderr" : ""}">
       <time datetime=${line.time} title=${line.time}>${moment(line.time)}</time>
       <a class="colour-${line.task.colour}" tabindex="-1" title="Only this task" href=${href("/logs", { task: line.task.id, q, stderr, since })}>${line.task.label}</a>
-      <span>${marks ? line.text.split(marks).map((part, index) => (index % 2 ? html`<mark>${part}</mark>` : part)) : line.text}</span>
+      <${LineText} line=${line} marks=${marks} />
     </div>`, [line, marks, q, stderr, since]);
 }
 
@@ -167,7 +195,8 @@ function Log({ kind, target, query, serviceIds, onTaskName }) {
     return nodeId && (Boolean(query.since) || log.nodeIds.has(nodeId));
   };
   const outages = status.use().data?.Problems.filter(isOutage) ?? [];
-  const live = paused ? ["warning", "Paused"] : outages.length || log.warnings.length ? ["warning", "Incomplete"] : ["ok", "Following"];
+  const isIncomplete = outages.length > 0 || log.warnings.length > 0;
+  const live = paused ? ["warning", "Paused"] : isIncomplete ? ["warning", "Incomplete"] : ["ok", "Following"];
   const [tone, state] = { live, ended: ["neutral", "Ended"], failed: ["error", "Not connected"] }[log.phase] ?? ["busy", "Connecting"];
   const words = kind === "stack" ? ["compose", "-p", target, "logs"] : ["service", "logs"];
   const options = query.since ? ["--since", query.since] : [];
@@ -189,8 +218,9 @@ function Log({ kind, target, query, serviceIds, onTaskName }) {
         ${found.length > limit && html`<button type="button" onClick=${showEarlier}>Show earlier lines</button>`}
         <div class="log-lines">${found.slice(-limit).map((line) => html`<${Line} key=${line.key} line=${line} marks=${search.marks} query=${query} />`)}</div>
         ${!found.length && kept.length > 0 && html`<${Empty} title="No line matches">Change the search, or choose a longer period.<//>`}
-        ${!kept.length && log.phase === "live" && html`<${Empty} title="No output yet">Lines appear as tasks write them. If no task runs, the <a href=${href("/")}>status</a> says why.<//>`}
-        ${!kept.length && log.phase === "ended" && html`<${Empty} title="No lines" />`}
+        ${!kept.length && isIncomplete && html`<${Empty} title="No line has arrived">The log may have lines that cannot be read now.<//>`}
+        ${!kept.length && !isIncomplete && log.phase === "live" && html`<${Empty} title="No output yet">Lines appear as tasks write them. If no task runs, the <a href=${href("/")}>status</a> says why.<//>`}
+        ${!kept.length && !isIncomplete && log.phase === "ended" && html`<${Empty} title="No lines" />`}
       </div>
     <//>
     <${Command} text=${command("pyswarm", ...words, ...options, "--follow", ...(kind === "stack" ? [] : [target]))} />`;

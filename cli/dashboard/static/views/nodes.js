@@ -83,7 +83,7 @@ export function NodeDetails({ params: { ref } }) {
         <//>
         <${HostLoss} plan=${plans.get(node.ID)} />
         <${UsagePlots} of=${{ node: node.ID }} />
-        <${Tasks} filter="node" id=${node.ID} />`}
+        <${Tasks} node=${node} />`}
       <//>
     <//>`;
 }

@@ -1,6 +1,7 @@
 // The views of the list of services, of a single service, and of its rolling update.
 
 import { Action } from "../components/action.js";
+import { Canaries } from "../components/canaries.js";
 import { Differences } from "../components/differences.js";
 import { StackRollback } from "../components/history.js";
 import { Card, Empty, Facts, Loaded, Page } from "../components/page.js";
@@ -9,9 +10,9 @@ import { UsagePlots } from "../components/plot.js";
 import { Problems, useProblems } from "../components/problems.js";
 import { imageOf, isJob, modeOf, nameOf, ServiceState, ServiceTable, stackHref, stackOf, useServices } from "../components/services.js";
 import { Table } from "../components/table.js";
-import { Tasks, TaskState, useTaskHosts } from "../components/tasks.js";
-import { inOrder, phaseOf, PHASES, UpdateSummary, useUpdate } from "../components/update.js";
-import { post } from "../lib/api.js";
+import { CanaryBadge, Tasks, TaskState, useTaskHosts } from "../components/tasks.js";
+import { awaitsPromotion, inOrder, isAbout, phaseOf, PHASES, UpdateSummary, useUpdate } from "../components/update.js";
+import { post, useApi } from "../lib/api.js";
 import { capitalized, command, sentenceCase, taskError, taskName } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html, useState } from "../lib/ui.js";
@@ -27,12 +28,27 @@ export function Services() {
     <//>`;
 }
 
-/** Warns if a change that follows `config`, the service's UpdateConfig or RollbackConfig, may stop all its tasks. */
-function Downtime({ service, config = { Parallelism: 1 } }) {
-  const running = service.ServiceStatus.RunningTasks;
-  const isAllAtOnce = running > 0 && (!config.Parallelism || config.Parallelism >= running);
-  return !isJob(service) && isAllAtOnce && config.Order !== "start-first" && html`
-    <p class="notice warning">${nameOf(service)} may be down until a new task is ready, as ${running > 1 ? "all its tasks are replaced at once" : "it has only one task"}.</p>`;
+/** Renders an action whose dialog warns if the service may go down. `change` is `Restart` or `Rollback`. */
+function DisruptiveAction({ service, change, children, ...props }) {
+  const [isOpen, setOpen] = useState(false);
+  const { data, error } = useApi(isOpen ? `/services/${service.ID}/downtime` : null, { on: isAbout(service) });
+  const warning = data ? data[change] : error && `The managers cannot tell whether ${nameOf(service)} would go down.`;
+  return html`
+    <${Action} ...${props} onOpen=${() => setOpen(true)} onClosed=${() => setOpen(false)} isPending=${!data && !error}>
+      ${children}
+      ${warning && html`<p class="notice warning">${warning}</p>`}
+    <//>`;
+}
+
+/** Renders the button that promotes a service's canaries. */
+function Promote({ service }) {
+  const name = nameOf(service);
+  return html`
+    <${Action} label="Promote" title="Promote ${name}" done="Promoting ${name}." command=${command("pyswarm", "service", "promote", name)}
+      basis=${service.Pyswarm?.Release} run=${() => post(`/pyswarm/services/${service.ID}/promote`)}>
+      <p>All replicas of ${name} get the version of its canaries.</p>
+      ${stackOf(service) && html`<p>Canaries of other services of ${stackOf(service)} go on waiting.</p>`}
+    <//>`;
 }
 
 /** Warns that another rollback returns to the version that the last rollback has left, and says how that had failed. */
@@ -51,6 +67,7 @@ function Actions({ service }) {
   const change = (action, body) => () => post(`/services/${service.ID}/${action}`, { body });
   return html`
     <a class="button" href=${href("/logs", { service: name })}>Logs</a>
+    ${awaitsPromotion(service.UpdateStatus) && html`<${Promote} service=${service} />`}
     ${service.Spec.Mode.Replicated && html`
       <${Action} label="Scale" title="Scale ${name}" done="Scaling ${name}." command=${command("pyswarm", "service", "scale", `${name}=${replicas}`)}
         onOpen=${() => setReplicas(service.Spec.Mode.Replicated.Replicas)} run=${change("scale", { Replicas: Number(replicas) })}>
@@ -58,19 +75,17 @@ function Actions({ service }) {
           onFocus=${(event) => event.target.select()} onInput=${(event) => setReplicas(event.target.value)} /></label>
         ${replicas !== "" && !Number(replicas) && html`<p class="notice warning">Without replicas, ${name} is down.</p>`}
       <//>`}
-    <${Action} label="Restart" title="Restart ${name}" danger=${isJob(service)} done="Restarting ${name}." command=${command("pyswarm", "service", "update", "--force", name)}
-      run=${change("restart")}>
+    <${DisruptiveAction} service=${service} change="Restart" label="Restart" title="Restart ${name}" danger=${isJob(service)} done="Restarting ${name}."
+      command=${command("pyswarm", "service", "update", "--force", name)} run=${change("restart")}>
       <p>${isJob(service) ? "The job runs again from the start." : "Its tasks are replaced, as in a rolling update."}</p>
-      <${Downtime} service=${service} config=${service.Spec.UpdateConfig} />
     <//>
-    <${Action} label="Roll back" title="Roll back ${name}" danger done="Rolling back ${name}." command=${command("pyswarm", "service", "rollback", name)}
-      disabled=${!service.PreviousSpec && "It has no previous spec"} basis=${JSON.stringify(service.PreviousSpec)}
+    <${DisruptiveAction} service=${service} change="Rollback" label="Roll back" title="Roll back ${name}" danger done="Rolling back ${name}."
+      command=${command("pyswarm", "service", "rollback", name)} disabled=${!service.PreviousSpec && "It has no previous spec"} basis=${JSON.stringify(service.PreviousSpec)}
       run=${change("rollback", { Version: service.Version.Index })}>
       <p>The service returns to its previous spec.</p>
       ${service.UpdateStatus?.State.startsWith("rollback") && html`<${RolledBackVersion} service=${service} />`}
-      <${Downtime} service=${service} config=${service.PreviousSpec?.RollbackConfig} />
       ${service.PreviousSpec && html`<${Differences} from=${service.Spec} to=${service.PreviousSpec} />`}
-      <${StackRollback} service=${service} />
+      ${stackOf(service) && html`<${StackRollback} service=${service} />`}
     <//>`;
 }
 
@@ -96,6 +111,7 @@ export function ServiceDetails({ params: { ref } }) {
       badge=${service && html`<${ServiceState} service=${service} />`} actions=${service && html`<${Actions} service=${service} />`}>
       <${Loaded} result=${result}>${() => !service ? html`<${NoService} />` : html`
         <${Problems} problems=${problems} />
+        <${Canaries} names=${[nameOf(service)]} />
         ${update && html`<${UpdateSummary} service=${service} update=${update} isLinked />`}
         <${Card}>
           <${Facts} items=${[
@@ -107,26 +123,27 @@ export function ServiceDetails({ params: { ref } }) {
           ]} />
         <//>
         <${UsagePlots} of=${{ service: service.ID }} />
-        <${Tasks} filter="service" id=${service.ID} />`}
+        <${Tasks} service=${service} />`}
       <//>
     <//>`;
 }
 
-function Slots({ slots }) {
+function Slots({ service, slots }) {
   const { hostname, outage } = useTaskHosts();
-  const cell = (task) => !task ? html`<span class="muted">–</span>` : html`
+  const cell = (task, badge) => !task ? html`<span class="muted">–</span>` : html`
     <div class="toolbar">
       <${TaskState} state=${task.State} desired=${task.DesiredState} outage=${outage(task)} />
+      ${badge}
       <span class="muted wide">${task.NodeID && `on ${hostname(task)}, `}<${Ago} time=${task.Since} /></span>
       ${task.NodeID && html`<a href=${href("/logs", { task: task.ID })}>Logs</a>`}
     </div>
     ${(task.Error || task.WaitingFor) && html`<p class="task-note">${sentenceCase(taskError(task.Error || task.WaitingFor))}</p>`}`;
-  const rank = (slot) => Object.keys(PHASES).indexOf(phaseOf(slot));
+  const rank = (slot) => Object.keys(PHASES).indexOf(phaseOf(slot, outage));
   const columns = [
     { title: slots[0]?.Slot ? "Slot" : "Node", cell: (slot) => html`<strong>${slot.Slot ?? hostname(slot.New ?? slot.Old)}</strong>` },
-    { title: "Progress", wide: true, sort: rank, cell: (slot) => capitalized(phaseOf(slot)) },
+    { title: "Progress", wide: true, sort: rank, cell: (slot) => capitalized(phaseOf(slot, outage)) },
     { title: "Old task", cell: (slot) => cell(slot.Old) },
-    { title: "New task", cell: (slot) => cell(slot.New) },
+    { title: "New task", cell: (slot) => cell(slot.New, html`<${CanaryBadge} service=${service} slot=${slot.Slot} task=${slot.New} />`) },
   ];
   return html`
     <${Card} flush>
@@ -153,7 +170,8 @@ export function RollingUpdate({ params: { ref } }) {
       <${Loaded} result=${result}>${() => !service ? html`<${NoService} />` : html`
         <${Loaded} result=${progress}>${(update) => !update ? none : html`
           <${UpdateSummary} service=${service} update=${update} />
-          <${Slots} slots=${update.Slots} />`}
+          <${Canaries} names=${[name]} />
+          <${Slots} service=${service} slots=${update.Slots} />`}
         <//>
         <${Problems} problems=${problems} />`}
       <//>

@@ -1,5 +1,6 @@
 // The views of the list of stacks and of a single stack. A stack consists of the services that have its label.
 
+import { Canaries } from "../components/canaries.js";
 import { DrillResult, useDrills } from "../components/drills.js";
 import { History } from "../components/history.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
@@ -73,6 +74,7 @@ export function StackDetails({ params: { name } }) {
         ? removed
         : html`
           <${Problems} problems=${problems} />
+          <${Canaries} names=${services.map(nameOf)} />
           <${Card} title="Services" flush><${ServiceTable} services=${services} /><//>
           ${dataCards}
           <${History} services=${services} />

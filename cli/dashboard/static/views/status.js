@@ -1,4 +1,4 @@
-// The first screen: the hosts and stacks with their states, and what is broken, since when, why, and what to do.
+// The first screen: what is broken, since when, why, and what to do, and then the hosts and stacks with their states.
 
 import { Icon } from "../components/icon.js";
 import { Canaries } from "../components/canaries.js";
@@ -51,19 +51,19 @@ export function Status() {
   if (!data && error) return html`<${Page} title="Status" />`;
   return html`
     <${Page} title="Status" badge=${data && html`<${Verdict} report=${data} isOutdated=${Boolean(error)} />`}>
-      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, FailingChecks: failingChecks, Canaries: canaries, HostLoss }) => html`
+      <${Loaded} result=${{ data }}>${({ Summary: { Nodes, Managers, Services, Tasks }, Conditions, Problems: problems, Omitted, Operations, Unprotected: unprotected, NewerImages: newerImages, FailingChecks: failingChecks, HostLoss }) => html`
         <div class="tiles">
           <${Tile} label="Nodes" to="/nodes" value=${Nodes.Ready} total=${Nodes.Total} word="ready" />
           <${Tile} label="Managers" to="/nodes?q=manager" value=${Managers.Reachable} total=${Managers.Total} word="reachable" />
           <${Tile} label="Services" to="/services" value=${Services.Healthy} total=${Services.Total} word="healthy" />
           <${Tile} label="Tasks" to="/services" value=${Tasks.Running} total=${Tasks.Desired} word="running" />
         </div>
+        <${Problems} problems=${problems} />
+        ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}
+        <${Canaries} />
         <${Overview} />
         <${ConditionList} conditions=${Conditions} />
         <${RunningOperations} rows=${Operations} />
-        <${Canaries} rows=${canaries} />
-        <${Problems} problems=${problems} />
-        ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}
         <${Unprotected} rows=${unprotected} />
         <${NewerImages} rows=${newerImages} />
         <${FailingChecks} rows=${failingChecks} />

@@ -41,6 +41,7 @@ export function Timeline({ query }) {
         <${Card} flush>
           <${Table} label="Timeline" rows=${lines.map((line, key) => ({ ...line, key })).reverse()} rowKey=${(line) => line.key} columns=${columns}
             search=${(line) => [line.Name, line.Stack, ...line.Nodes, line.Kind.replace("-", " "), line.User, line.Text].join(" ")}
+            names=${(line) => [line.Name, line.Stack, ...line.Nodes]}
             empty=${html`<${Empty} title="Nothing has happened in this period">Deployments, crashes, lost hosts and problems appear here.<//>`} />
         <//>`}
       <//>

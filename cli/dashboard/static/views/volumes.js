@@ -4,7 +4,7 @@ import { Action } from "../components/action.js";
 import { stepProgress } from "../components/operations.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Ago, Badge } from "../components/parts.js";
-import { compare, matches, Table } from "../components/table.js";
+import { compare, matcher, Table } from "../components/table.js";
 import { CACHE, lastBackup, usage } from "../components/volume_cells.js";
 import { may, post, status, useApi, useSession } from "../lib/api.js";
 import { bytes, capitalized, command, duration, onHost, sentenceCase } from "../lib/format.js";
@@ -139,7 +139,7 @@ export function Volumes({ query }) {
   const shown = noteworthy(operations);
   // A backup is also found by the services that use its volume.
   const texts = new Map(volumes.data?.Volumes.map((volume) => [refOf(volume), searchTextOf(volume)]));
-  const isFound = ({ Hostname, Volume }) => matches(query.q ?? "", texts.get(onHost(Hostname, Volume)) ?? onHost(Hostname, Volume));
+  const isFound = ({ Hostname, Volume }) => matcher(query.q ?? "")(texts.get(onHost(Hostname, Volume)) ?? onHost(Hostname, Volume));
   return html`
     <${Page} title="Volumes">
       ${mayList
