@@ -9,10 +9,10 @@ import re
 from contextlib import suppress
 from typing import Any
 
-from pyswarm.cli.commands.swarmfile.credentials import FREE_FORM_KEYS, may_be_secret
 from pyswarm.cli.commands.swarmfile.state import DEFAULTS
 from pyswarm.cli.commands.swarmfile.values import STORED, Amount, Entry, Sections
 from pyswarm.cli.composefile.stack.dump import BlockText, as_yaml
+from pyswarm.cli.shared.credentials import FREE_FORM_KEYS, may_be_secret
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS
 
 _HEAD = """\

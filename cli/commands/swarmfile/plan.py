@@ -13,7 +13,6 @@ import shlex
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from pyswarm.cli.commands.swarmfile.credentials import FREE_FORM_KEYS, may_be_secret
 from pyswarm.cli.commands.swarmfile.load import CREDENTIALS, SwarmFile
 from pyswarm.cli.commands.swarmfile.services import check_numbers, service_spec
 from pyswarm.cli.commands.swarmfile.settings import FIXED_SETTINGS
@@ -21,6 +20,7 @@ from pyswarm.cli.commands.swarmfile.state import DEFAULTS, GRANTS, SwarmState
 from pyswarm.cli.commands.swarmfile.values import STORED, Entry, Missing
 from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_lines, differences
+from pyswarm.cli.shared.credentials import FREE_FORM_KEYS, HIDDEN, may_be_secret
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.errors import InvalidArgument
@@ -41,7 +41,6 @@ _REQUIRED = {
 _NEVER_PRUNED = ("stacks", "read_only", "role", "url", "provider", "secret", "username", "Image", "Mode")
 _UNSHOWN = ("content", "credentials", "recovery_key", "password")
 _SECRET_KEYS = FREE_FORM_KEYS | {"Env", "file", "environment", "url", *_UNSHOWN}
-_HIDDEN = "(hidden)"
 
 
 class Change(NamedTuple):
@@ -170,7 +169,7 @@ class SwarmPlanner(NamedTuple):
             or (has_variable and not FREE_FORM_KEYS.isdisjoint(path.split(".")))
             or any(may_be_secret(f"{path}={text}") or may_be_secret(text) for text in (present, wanted) if text)
         ):
-            return Difference(path, present and _HIDDEN, wanted and _HIDDEN)
+            return Difference(path, present and HIDDEN, wanted and HIDDEN)
         return difference
 
     def _require_creatable(self, section: str, name: str) -> None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 from msgspec.structs import astuple
 
+from pyswarm.cli.shared.credentials import FREE_FORM_KEYS, HIDDEN, may_be_secret
 from pyswarm.cli.shared.json_objects import JsonObject, object_at
 from pyswarm.cli.specs.file_references import REFERENCE_KEYS
 from pyswarm.cli.specs.mode import mode_of
@@ -65,11 +66,17 @@ def differences(
 def added_values(spec: ServiceSpecJson) -> list[Difference]:
     """Returns the values that a new service gets, apart from defaults and ``_IMPLIED``. The image comes first."""
     added = [
-        Difference(".".join(_shown(path)), None, text)
+        Difference(".".join(_shown(path)), None, HIDDEN if _may_be_credential(path, text) else text)
         for path, text in _values((), _canonical(spec, {}))
         if path != ("Name",) and path[-1] not in _IMPLIED
     ]
     return sorted(added, key=lambda difference: (difference.path != "Image", difference.path))
+
+
+def _may_be_credential(path: tuple[str, ...], text: str) -> bool:
+    """Returns whether a new service's value must stay out of a diff, which the log of a CI job may keep."""
+    is_free_form = not FREE_FORM_KEYS.isdisjoint(path)
+    return "Env" in path or (is_free_form and (may_be_secret(text) or may_be_secret(f"{path[-1]}={text}")))
 
 
 def difference_lines(found: Sequence[Difference]) -> list[str]:

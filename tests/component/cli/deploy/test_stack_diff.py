@@ -149,7 +149,7 @@ async def test_a_new_service_is_shown_with_its_values_and_an_image_is_shown_once
         "+ network app_default",
         "+ service app_web",
         "    + Image: web:1",
-        "    + Env.MODE: live",
+        "    + Env.MODE: (hidden)",
         "    + Mode: replicated",
         "    + Networks.app_default.Aliases: web",
         "    + Networks.app_default.Target: app_default",
@@ -163,3 +163,19 @@ async def test_a_new_service_is_shown_with_its_values_and_an_image_is_shown_once
     # The label alone differs, and a deployment would change it.
     await swarm.pyswarm("service", "update", "-d", "--no-resolve-image", "--image", "web:2", "app_web")
     assert await diff(swarm, code=1) == "~ service app_web\n    ~ Labels.com.docker.stack.image: web:1 -> web:2\n"
+
+
+async def test_a_diff_shows_no_password_of_a_new_service(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PASSWORD", "hunter2")
+    cache = {
+        "image": "cache",
+        "command": "redis-server --requirepass ${PASSWORD}",
+        "environment": {"PGPASSWORD": "${PASSWORD}"},
+        "labels": {"backup.url": "https://ann:${PASSWORD}@example.org", "tier": "back"},
+    }
+    swarm.write({"cache": cache})
+    for said in (await diff(swarm, code=1), await swarm.compose("diff")):
+        assert "hunter2" not in said
+        assert "    + ContainerLabels.tier: back\n" in said

@@ -9,11 +9,11 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec import inspect
 
-from pyswarm.cli.commands.swarmfile.credentials import may_be_secret
 from pyswarm.cli.commands.swarmfile.export import export_text
 from pyswarm.cli.commands.swarmfile.load import load
 from pyswarm.cli.commands.swarmfile.services import service_entry, service_spec
 from pyswarm.cli.commands.swarmfile.values import Missing, Sections
+from pyswarm.cli.shared.credentials import may_be_secret
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.types import ServiceSpec
 

@@ -2,6 +2,8 @@
 
 import re
 
+#: What a diff shows in place of such a text.
+HIDDEN = "(hidden)"
 #: The keys whose texts are free-form, so that users may keep credentials in them.
 FREE_FORM_KEYS = frozenset(
     {"Command", "Args", "Test", "Labels", "ContainerLabels", "Options", "DriverOpts"}
