@@ -30,16 +30,6 @@ def bench_growth(rig: Rig, services: int) -> SampleTable:
         rig.compare(
             table, "`stack deploy` without a change", partial(_command_s, rig, f"{_DEPLOY} {present} {stack}")
         )
-        # Each system goes back and forth between the two files.
-        files = {system: itertools.cycle((former, present)) for system in rig.clusters}
-        rig.compare(
-            table,
-            "`stack deploy` that changes all services",
-            lambda system: _command_s(rig, f"{_DEPLOY} {next(files[system])} {stack}", system),
-            is_change=True,
-        )
-        _command_s(rig, f"{_DEPLOY} {present} {stack}", "pyswarm")
-        rig.settle("pyswarm")
         for title, command in {
             "`stack diff` of all services": f"stack diff --resolve-image never -c {former} {stack}",
             "`stack history`": f"stack history {stack}",
@@ -48,6 +38,15 @@ def bench_growth(rig: Rig, services: int) -> SampleTable:
             "`timeline`": "timeline",
         }.items():
             rig.compare(table, title, partial(_command_s, rig, command), ["pyswarm"])
+        # This comes last, as it pushes the first deployment out of the history. Each system goes back and forth
+        # between the two files.
+        files = {system: itertools.cycle((former, present)) for system in rig.clusters}
+        rig.compare(
+            table,
+            "`stack deploy` that changes all services",
+            lambda system: _command_s(rig, f"{_DEPLOY} {next(files[system])} {stack}", system),
+            is_change=True,
+        )
     for system in rig.clusters:
         _command_s(rig, f"stack rm {stack}", system)
         rig.settle(system)
