@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -21,11 +22,11 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import PortConfig
     from pyswarm.cli.api.types.specs import ServiceSpec as ServiceSpecJson
 
-#: The fields that hold lists of objects which are compared one by one, in any order. Each has a template for the
-#: key that tells its items apart.
+#: The fields that hold lists of objects which are compared one by one, in any order. Each has the field whose
+#: value tells its items apart. A secret or config has that field in its ``File``.
 _KEYED = {
-    "Mounts": "{Target}", "Secrets": "{File[Name]}", "Configs": "{File[Name]}", "Ulimits": "{Name}",
-    "Networks": "{Target}", "DependsOn": "{Service}",
+    "Mounts": "Target", "Secrets": "Name", "Configs": "Name", "Ulimits": "Name", "Networks": "Target",
+    "DependsOn": "Service",
 }  # fmt: skip
 _UNORDERED = ("CapabilityAdd", "CapabilityDrop", "Groups")
 #: The parts of a field's path in Docker's API that tell users nothing, and are not shown.
@@ -112,8 +113,6 @@ def _canonical(spec: ServiceSpecJson, network_names: Mapping[str, str]) -> JsonO
     """
     typed = msgspec.convert(spec, ServiceSpec)
     plain: ServiceSpecJson = _without_defaults(typed)
-    if typed.mode.is_job:
-        plain |= {"UpdateConfig": {}, "RollbackConfig": {}}
     endpoint = plain.get("EndpointSpec", {})
     if endpoint.get("Mode") == "vip":
         del endpoint["Mode"]
@@ -134,7 +133,7 @@ def _canonical(spec: ServiceSpecJson, network_names: Mapping[str, str]) -> JsonO
     if "Ports" in endpoint:
         object_at(found, ["EndpointSpec"])["Ports"] = sorted(map(_port, endpoint["Ports"]))
     variables = (text.partition("=") for text in template["ContainerSpec"].get("Env", ()))
-    environment = {name: value if has_value else None for name, has_value, value in variables}
+    environment = {name: value if has_value else "(no value)" for name, has_value, value in variables}
     object_at(found, ["TaskTemplate", "ContainerSpec"])["Env"] = environment
     return found
 
@@ -170,8 +169,12 @@ def _values(path: tuple[str, ...], value: object) -> Iterator[tuple[tuple[str, .
     elif not isinstance(value, list):
         yield path, value if isinstance(value, str) else json.dumps(value)
     elif path[-1] in _KEYED:
+        # In an invalid spec, a key may be missing or repeated. Such a spec must differ from every stored spec.
+        counts = Counter[str]()
         for item in value:
-            yield from _values((*path, _KEYED[path[-1]].format_map(item)), item)
+            key = item.get("File", item).get(_KEYED[path[-1]], "")
+            counts[key] += 1
+            yield from _values((*path, key if counts[key] == 1 else f"{key} ({counts[key]})"), item)
     elif all(isinstance(item, str) for item in value):
         yield path, shlex.join(sorted(value) if path[-1] in _UNORDERED else value)
     else:

@@ -180,12 +180,13 @@ async def test_a_secret_that_was_pinned_by_hand_follows_its_versions_again(swarm
 async def test_the_wait_includes_an_unchanged_service_that_does_not_run(
     swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    image = f"web:1@sha256:{'0' * 64}"
     for revision in (1, 2):
-        swarm.write({"web": service(revision)})
+        swarm.write({"web": service(revision, image)})
         await deploy(swarm, "--detach=false")
     await until_updated(swarm, "web")
     # The task's successor is rejected until the image is back.
-    swarm.agents.missing.add("web")
+    swarm.agents.missing.add(image)
     (task,) = swarm.agents.containers.values()
     await swarm.agents.set_availability(task.node_id, NodeAvailability.DRAIN)
     await eventually(lambda: not swarm.running(), "the task has ended")
@@ -202,6 +203,50 @@ async def test_the_wait_includes_an_unchanged_service_that_does_not_run(
     assert "Service converged" in output
 
 
+async def test_a_failing_service_takes_a_build_that_came_after_its_creation(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    swarm.write({"web": service(image="crash")})
+    await deploy(swarm)
+    await eventually(lambda: len(swarm.store.view.tasks.by_service(swarm.service("web").id)) > 1, "a task fails")
+    queries, key = swarm.api.cluster.managers[0].queries, "1" * 64
+
+    async def answer_build(query: Any, nodes: Any, **_limits: Any) -> Answers[Any]:
+        await asyncio.sleep(0)
+        return Answers(dict.fromkeys(nodes, ImageCopy(key=key) if query is FIND_IMAGE else None))
+
+    monkeypatch.setattr(queries, "ask_all", answer_build)
+    monkeypatch.setattr(queries, "listening", lambda: [node.id for node in swarm.store.view.nodes.values()])
+    assert updated(await deploy(swarm)) == ["web"]
+    assert swarm.service("web").spec.pyswarm.image_key == key
+
+
+async def test_a_variable_without_a_value_differs_from_the_text_null(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PASSWORD", raising=False)
+    for variable in ("PASSWORD=null", "PASSWORD"):
+        swarm.write({"web": {**service(replicas=0), "environment": [variable]}})
+        await deploy(swarm)
+        assert swarm.service("web").spec.task_template.container_spec.env == (variable,)
+
+
+async def test_an_invalid_addition_to_an_existing_service_is_not_up_to_date(swarm: ComposeSwarm) -> None:
+    Path("token").write_text("first")
+    secrets = {name: {"file": "token"} for name in ("new", "old")}
+    new, old = ({"source": name, "target": "token"} for name in secrets)
+    web = {**service(replicas=0), "secrets": [old]}
+    job = {"image": "once", "deploy": {"mode": "replicated-job", "labels": {"pyswarm.schedule": "0 3 * * *"}}}
+    swarm.write({"web": web, "job": job}, secrets=secrets)
+    await deploy(swarm)
+    assert await deploy(swarm) == UP_TO_DATE
+
+    swarm.write({"web": {**web, "secrets": [new, old]}, "job": job}, secrets=secrets)
+    assert "failed to update service app_web" in await deploy(swarm, code=1)
+    swarm.write({"web": web, "job": {**job, "deploy": {**job["deploy"], **QUICK}}}, secrets=secrets)
+    assert "Jobs may not have an update config" in await deploy(swarm, code=1)
+
+
 async def test_an_invalid_value_of_an_existing_service_is_refused_in_one_line(swarm: ComposeSwarm) -> None:
     swarm.write({"web": service(replicas=0)})
     await deploy(swarm)
@@ -215,6 +260,8 @@ async def test_an_invalid_value_of_an_existing_service_is_refused_in_one_line(sw
         {**service(), "ports": [{"target": 80, "mode": "bogus"}]},
         {**service(), "ports": [{"target": 2**40}]},
         {**service(), "volumes": [{"type": "bogus", "target": "/a"}]},
+        {**service(), "volumes": [{"type": "volume"}]},
+        {**service(), "tmpfs": [""]},
     ):
         swarm.write({"web": wrong})
         assert len((await deploy(swarm, code=1)).splitlines()) == 1
