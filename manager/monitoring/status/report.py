@@ -220,7 +220,13 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
         summary=summary_of(counts, facts.services, broken),
         conditions=conditions_of(facts.services, broken, drained),
         standings=standings_of(
-            view, facts.services, problems, subjects, broken=broken, retired_ids=causes.retired.keys()
+            view,
+            facts.services,
+            problems,
+            subjects,
+            broken=broken,
+            retired_ids=causes.retired.keys(),
+            awaited_ids=causes.awaited.keys(),
         ),
         problems=listed,
         omitted=len(problems) - len(listed),

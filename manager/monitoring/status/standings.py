@@ -22,6 +22,7 @@ from pyswarm.common.types.status import (
     Standings,
 )
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.nodes import INACTIVE_PROBLEM_ID
 from pyswarm.manager.monitoring.status.services import ServiceHealth
 from pyswarm.manager.monitoring.status.summary import task_count
 
@@ -36,15 +37,19 @@ def standings_of(
     *,
     broken: Set[str],
     retired_ids: Set[str],
+    awaited_ids: Set[str],
 ) -> Standings:
     """Returns the states of all nodes, services and stacks. ``problems`` has the worst first. ``broken`` has the
     names of the services with an error, and ``retired_ids`` the IDs of the nodes that are down on purpose.
+    ``awaited_ids`` are the IDs of the drained or paused nodes for which services wait.
     """
     of_node: dict[str, Problem] = {}
     of_service: dict[str, str] = {}
     of_stack: dict[str, str] = {}
     for problem in problems:
-        if problem.kind in ("node", "network"):
+        if problem.id == INACTIVE_PROBLEM_ID:
+            of_node = dict.fromkeys(awaited_ids, problem) | of_node
+        elif problem.kind in ("node", "network"):
             of_node.setdefault(problem.subject_id, problem)
         for name in (problem.name, *problem.affected) if problem.kind == "service" else problem.affected:
             of_service.setdefault(name, problem.title)

@@ -1,7 +1,7 @@
 """The states of nodes, services and stacks agree with the status's problems and counts."""
 
 from msgspec.structs import replace
-from support.status_world import ago, crashing, failed, node, running, service, starting, status_of
+from support.status_world import ago, crashing, failed, node, running, service, starting, status_of, unplaced
 
 from pyswarm.common.types import NodeAvailability, NodeSpec, NodeState, NodeStatus
 from pyswarm.common.types.status import Level, StackStanding, Standing, Standings, TaskCount
@@ -44,6 +44,14 @@ def test_a_lost_node_is_the_reason_for_its_services() -> None:
     assert found.nodes["h1"] == Standing(Level.ERROR, "down", "Node h1 is down")
     assert found.nodes["h2"] == Standing(Level.OK, "ready")
     assert found.services["db"] == Standing(Level.ERROR, "error", "Node h1 is down")
+
+
+def test_a_drained_node_has_an_error_only_if_a_service_waits_for_it() -> None:
+    drained = [replace(node(name), spec=NodeSpec(availability=NodeAvailability.DRAIN)) for name in ("h1", "h2")]
+    pinned = service("pinned", on="h2")
+    found = standings_of(*drained, pinned, unplaced(pinned)).nodes
+    assert found["h1"] == Standing(Level.OK, "ready")
+    assert found["h2"] == Standing(Level.ERROR, "ready, with a problem", "Node h2 is drained")
 
 
 def test_a_node_that_is_not_ready_is_not_healthy_even_without_a_problem() -> None:
