@@ -157,7 +157,8 @@ async def _parts_in(backend: Backend, about: _Batch) -> pb.CheckStackRequest:
 
 async def compare(request: web.Request) -> web.Response:
     """Returns which parts of a stack a deployment would change: the names of the ``Secrets`` and ``Configs`` that
-    would get a new version, and of the ``Services`` whose image has a new build.
+    would get a new version, of the ``Services`` whose image has a new build, and of the ``UnsettledServices``,
+    whose update would pin the image for the first time or warn of it.
 
     The body has the specs of the secrets and configs, and the names of the services.
     """
@@ -169,7 +170,8 @@ async def compare(request: web.Request) -> web.Response:
         services=about.services,
     )
     found = await control.call(calls.COMPARE_STACK, asked)
-    return json_response({"Secrets": [*found.secrets], "Configs": [*found.configs], "Services": [*found.services]})
+    files = {"Secrets": [*found.secrets], "Configs": [*found.configs]}
+    return json_response(files | {"Services": [*found.services], "UnsettledServices": [*found.unsettled_services]})
 
 
 @contextmanager

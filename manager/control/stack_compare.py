@@ -30,13 +30,15 @@ class StackComparison(ControlHandlers):
     @handles(calls.COMPARE_STACK)
     async def compare(self, request: pb.CompareStackRequest, context: HandlerContext) -> pb.CompareStackReply:
         """Returns the names of the request's secrets and configs whose content a deployment would change, and of
-        its services whose image has a new build.
+        its services whose image has a new build or is unsettled.
         """
         changed = self._changed_files
+        rebuilt, unsettled = await self._compare_images(request.services, context.entry_node_id)
         return pb.CompareStackReply(
             secrets=await changed("secret", [decoded(spec, SecretSpec) for spec in request.secrets]),
             configs=await changed("config", [decoded(spec, ConfigSpec) for spec in request.configs]),
-            services=await self._rebuilt(request.services, context.entry_node_id),
+            services=rebuilt,
+            unsettled_services=unsettled,
         )
 
     async def _changed_files(self, kind: FileKind, specs: Iterable[SecretSpec | ConfigSpec]) -> list[str]:
@@ -58,18 +60,22 @@ class StackComparison(ControlHandlers):
                 changed.append(spec.name)
         return changed
 
-    async def _rebuilt(self, names: Iterable[str], typed_at: str) -> list[str]:
-        """Returns the names of the services for which an update would take a new build of their image.
+    async def _compare_images(self, names: Iterable[str], typed_at: str) -> tuple[list[str], list[str]]:
+        """Returns the names of the services for which an update would take a new build of their image, and the
+        names of those whose image is unsettled: an update would pin the image for the first time, or warn of it.
         ``typed_at`` is the ID of the manager that the user talks to.
         """
         await self._raft.read_barrier()
         visible = callers_view(self._store.view).services
         services = [service for name in names if (service := visible.by_name(name)) is not None]
-        copies, rebuilt = self._copies.asking_once(), []
+        copies, rebuilt, unsettled = self._copies.asking_once(), [], []
         settled = await asyncio.gather(
             *(copies.settle(service.spec, service, typed_at, resolve=True) for service in services)
         )
-        for service, (spec, _) in zip(services, settled, strict=True):
-            if spec.pyswarm.image_rebuilt and spec.pyswarm.image_key != service.spec.pyswarm.image_key:
+        for service, (spec, warnings) in zip(services, settled, strict=True):
+            has_new_key = spec.pyswarm.image_key != service.spec.pyswarm.image_key
+            if has_new_key and spec.pyswarm.image_rebuilt:
                 rebuilt.append(service.spec.name)
-        return rebuilt
+            elif has_new_key or warnings:
+                unsettled.append(service.spec.name)
+        return rebuilt, unsettled

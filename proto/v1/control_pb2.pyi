@@ -411,14 +411,16 @@ class CompareStackRequest(_message.Message):
     def __init__(self, secrets: _Optional[_Iterable[bytes]] = ..., configs: _Optional[_Iterable[bytes]] = ..., services: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CompareStackReply(_message.Message):
-    __slots__ = ("secrets", "configs", "services")
+    __slots__ = ("secrets", "configs", "services", "unsettled_services")
     SECRETS_FIELD_NUMBER: _ClassVar[int]
     CONFIGS_FIELD_NUMBER: _ClassVar[int]
     SERVICES_FIELD_NUMBER: _ClassVar[int]
+    UNSETTLED_SERVICES_FIELD_NUMBER: _ClassVar[int]
     secrets: _containers.RepeatedScalarFieldContainer[str]
     configs: _containers.RepeatedScalarFieldContainer[str]
     services: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, secrets: _Optional[_Iterable[str]] = ..., configs: _Optional[_Iterable[str]] = ..., services: _Optional[_Iterable[str]] = ...) -> None: ...
+    unsettled_services: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, secrets: _Optional[_Iterable[str]] = ..., configs: _Optional[_Iterable[str]] = ..., services: _Optional[_Iterable[str]] = ..., unsettled_services: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class VolumesRequest(_message.Message):
     __slots__ = ("name", "node", "force", "all_nodes", "filters", "must_keep", "deletion_id")

@@ -25,12 +25,14 @@ class ContentChanges(NamedTuple):
     ``versions`` maps the kind and name of each secret and config to the number of its newest version in the swarm,
     or to None if a deployment would create it or give it a new version. A content that was updated by hand stays
     until its file changes. The files in ``same`` need no update at all. ``rebuilt`` are the services whose image
-    has a new build.
+    has a new build. An update of the ``unsettled`` services would pin their image for the first time, or warn of
+    the image, for example because a host has not said whether it has a new build.
     """
 
     versions: dict[FileKey, int | None]
     same: set[FileKey]
     rebuilt: set[str]
+    unsettled: set[str]
 
     def outdated_in(self, spec: ServiceSpec) -> list[FileKey]:
         """Returns the kinds and names of the project's secrets and configs of which a service with this spec has
@@ -52,7 +54,7 @@ def compare_contents(
             stored[kind, found["Spec"]["Name"]] = found
     existing = [file for file in files if file.key in stored]
     versions: dict[FileKey, int | None] = dict.fromkeys(file.key for file in files)
-    changed, rebuilt = _ask_leader(client, existing, sorted(services))
+    changed, rebuilt, unsettled = _ask_leader(client, existing, sorted(services))
     kept = [file for file in existing if file.key not in changed]
     versions |= {file.key: newest_version(stored[file.key]) for file in kept}
     # A secret or config that was updated by hand is sent too: only the answer to that request tells whether it
@@ -63,21 +65,25 @@ def compare_contents(
         if stored[file.key]["Spec"]["Labels"] == file.spec["Labels"]
         and not stored[file.key].get("Pyswarm", {}).get("ChangedSinceDeploy")
     }
-    return ContentChanges(versions, same, rebuilt)
+    return ContentChanges(versions, same, rebuilt, unsettled)
 
 
-def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> tuple[set[FileKey], set[str]]:
+def _ask_leader(
+    client: Client, files: list[StackFile], services: list[str]
+) -> tuple[set[FileKey], set[str], set[str]]:
     """Asks the leader, and returns the kinds and names of the secrets and configs in ``files`` whose content has
-    changed, and the names of the ``services`` whose image was rebuilt.
+    changed, the names of the ``services`` whose image was rebuilt, and those whose image is unsettled.
     """
     changed: set[FileKey] = set()
     rebuilt: set[str] = set()
+    unsettled: set[str] = set()
     if not files and not services:
-        return changed, rebuilt
+        return changed, rebuilt, unsettled
     fields = {kind: keys.references for kind, keys in REFERENCE_KEYS.items()}
     for batch in in_batches(file.part for file in files):
         answer = client.post("/pyswarm/stacks/compare", {**by_field(batch), "Services": services})
         changed.update((kind, name) for kind, field in fields.items() for name in answer[field])
         rebuilt.update(answer["Services"])
+        unsettled.update(answer.get("UnsettledServices", ()))  # The previous release lacks this field.
         services = []
-    return changed, rebuilt
+    return changed, rebuilt, unsettled

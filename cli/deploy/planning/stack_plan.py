@@ -24,12 +24,12 @@ from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, 
 from pyswarm.cli.deploy.stack.files import read_stack
 from pyswarm.cli.deploy.stack.port_addresses import require_no_open_port
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, unresolved_warnings
-from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth, halted
+from pyswarm.cli.deploy.waiting.health import halted
 from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.cli.specs.domains import labels_in
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.tasks.canaries import has_canaries
-from pyswarm.cli.tasks.states import has_failed, is_stopped
+from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.labels import DOMAIN_LABEL
 
 if TYPE_CHECKING:
@@ -98,7 +98,10 @@ class StackPlanner:
         self._requests = {
             name: request
             for name, request in requests.items()
-            if name in changes or request.auth or _is_unsettled(before.services[name], before)
+            if name in changes
+            or name in contents.unsettled
+            or request.auth
+            or _is_unsettled(before.services[name], before)
         }
         self.unchanged_names = [name for name in requests if name not in self._requests]
         self.unresolved = unresolved_warnings(requests[name] for name in self.unchanged_names)
@@ -183,20 +186,7 @@ def _is_unsettled(service: Service, before: ProjectSnapshot) -> bool:
     is_updated = (service.get("UpdateStatus") or {}).get("State", "completed") == "completed"
     is_behind = bool(before.outdated_tasks(service) or halted(service, before))
     is_held = is_stopped(service) or has_canaries(service)
-    return not is_updated or is_behind or is_held or _may_fail_for_its_build(service, before)
-
-
-def _may_fail_for_its_build(service: Service, before: ProjectSnapshot) -> bool:
-    """Returns whether a service's tasks keep failing, and its image has no digest from a registry.
-
-    If no node had the image when the service was created, only an update gives the service a build. The leader
-    reports that build as new only if it is newer than a running task.
-    """
-    if "@" in image_of(service["Spec"]) or not any(map(has_failed, before.current_tasks(service))):
-        return False
-    health = ProjectHealth([service["Spec"]["Name"]], before, before.asked_at)
-    health.observe(before, before.asked_at)
-    return not health.in_phase(Phase.UP)
+    return not is_updated or is_behind or is_held
 
 
 def _network_names(client: Client) -> dict[str, str]:

@@ -17,6 +17,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.stack.side_by_side import MAX_WIDTH, REQUESTS_PER_CONNECTION
 from pyswarm.cli.shared.errors import DaemonError, NoDaemon
 from pyswarm.cli.tasks.progress import convergence
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ImageCopy, NodeAvailability
 from pyswarm.manager.nodes.queries.broker import Answers
 from pyswarm.manager.tasks.deployments.history import history_of
@@ -219,6 +220,24 @@ async def test_a_failing_service_takes_a_build_that_came_after_its_creation(
     monkeypatch.setattr(queries, "listening", lambda: [node.id for node in swarm.store.view.nodes.values()])
     assert updated(await deploy(swarm)) == ["web"]
     assert swarm.service("web").spec.pyswarm.image_key == key
+
+
+async def test_a_stack_is_not_up_to_date_if_the_users_host_does_not_say_whether_it_has_a_new_build(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_idle(swarm, 1, revision=1)
+    await deploy(swarm)
+    queries = swarm.api.cluster.managers[0].queries
+
+    async def time_out(_query: Any, nodes: Any, **_limits: Any) -> Answers[Any]:
+        await asyncio.sleep(0)
+        return Answers({}, failed=dict.fromkeys(nodes, Unavailable("the engine is busy")))
+
+    monkeypatch.setattr(queries, "ask_all", time_out)
+    monkeypatch.setattr(queries, "listening", lambda: [node.id for node in swarm.store.view.nodes.values()])
+    output = await deploy(swarm)
+    assert "did not say whether it has a new image" in output
+    assert UP_TO_DATE not in output
 
 
 async def test_a_variable_without_a_value_differs_from_the_text_null(
