@@ -26,7 +26,8 @@ from support.overlay_net import run
 from pyswarm.common.system import linux_calls
 
 ENGINES = {"h1": "own", "h2": "26", "h3": "28"}
-UPGRADED_HOST = "h2"
+#: Only one of these hosts has live-restore, so each run upgrades an engine with that setting and without it.
+UPGRADED_HOSTS = ("h1", "h2")
 #: These limits do not grow with the machine's load, because a swarm that waits for the engine would then pass.
 WITHDRAWN_S = 3.0
 RULES_RESTORED_S = 5.0
@@ -206,6 +207,7 @@ def year(seed: int) -> list[tuple[Chore, str]]:
         (restart_engine, restart_engine, prune, reload_firewall, connect_vpn, restart_daemon), ENGINES
     )
     chance.shuffle(chores)
-    last = max(index for index, (_, host) in enumerate(chores) if host in (UPGRADED_HOST, ""))
-    chores.insert(chance.randint(last + 1, len(chores)), (upgrade_engine, UPGRADED_HOST))
+    for upgraded in UPGRADED_HOSTS:
+        last = max(index for index, (_, host) in enumerate(chores) if host in (upgraded, ""))
+        chores.insert(chance.randint(last + 1, len(chores)), (upgrade_engine, upgraded))
     return chores

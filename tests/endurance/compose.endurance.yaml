@@ -9,6 +9,9 @@ services:
     healthcheck: {test: "wget -qO- http://127.0.0.1/content", interval: 3s, timeout: 1m}
     deploy:
       labels: {pyswarm.domain: books.example.org, pyswarm.domain.port: "80"}
+  # This path makes the service a known database, for which deployments and managers have rules of their own.
+  ledger:
+    volumes: ["sized:/var/lib/postgresql/data"]
   migrate:
     image: books-web
     command: [cat, /site/content]
