@@ -51,7 +51,7 @@ def check_growth(project: Books, seconds: float, hosts_tmpdir: Path, directory: 
         for _ in range(_CA_ROTATIONS):
             pyswarm(swarm, "swarm", "ca", "--rotate")
         began_s = time.monotonic()
-        while len(taken) < growth.MIN_SAMPLES or time.monotonic() < began_s + seconds:
+        while not growth.are_enough(taken) or time.monotonic() < began_s + seconds:
             time.sleep(max(0, began_s + len(taken) * seconds / _SAMPLES - time.monotonic()))
             taken.append(samples.take(swarm, hosts_tmpdir, dashboard_pid))
             pids.append(samples.pids(swarm))

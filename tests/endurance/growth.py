@@ -1,6 +1,7 @@
 """Decides which figures of the calm phase keep growing. Pure."""
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import pairwise
@@ -41,6 +42,9 @@ RULES = (
     # The project's five, its last healthy one and one under way, and that of a preview before its removal.
     Rule("stored: deployments", bound=5 + 2 + 1),
     Rule("stored: deployment-files", bound=10),  # the secrets and configs of both, which do not change
+    Rule("tasks of the scheduled job", bound=5 + 2),  # its history, a task that runs, and one that is removed
+    Rule("scheduled backups of *", noise=2),
+    Rule("unscheduled backups", noise=6),  # two for each deployment, until the project's history is full
     Rule("volumes/volumes, MiB", bound=2 * 1024),  # the sized volume or its standby, and a preview's
     Rule("data/manager/images, MiB", bound=20 * 1024),
     Rule("data/manager/images files", noise=15),  # a layer of each build of the last 15 minutes
@@ -71,6 +75,14 @@ def faults(samples: Sequence[Sample], rules: Sequence[Rule] = RULES) -> Iterator
                 yield f"{figure} on {host} reached {max(values):g}, above its bound of {rule.bound:g}"
         elif len(values) >= MIN_SAMPLES and keeps_growing(lows := _lows(settled(values)), rule.noise):
             yield f"{figure} on {host} keeps growing: {', '.join(f'{low:g}' for low in lows)}"
+
+
+def are_enough(samples: Sequence[Sample]) -> bool:
+    """Returns whether one manager has led in enough samples. An election begins new figures for two managers, and
+    a figure with too few values is not judged.
+    """
+    leaders = Counter(host for sample in samples for host in sample.get("leading manager threads", {}))
+    return max(leaders.values(), default=0) >= MIN_SAMPLES
 
 
 def stalled(counts: Sequence[Mapping[str, int]]) -> list[str]:

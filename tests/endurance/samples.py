@@ -16,7 +16,6 @@ from lab import api
 from lab.names import LabHost, lab_of
 from lab.processes import in_host, recorded_pid
 from support.cluster import Cluster
-from support.lab import LabFailure
 
 from pyswarm.agent.agent import SAVED_LOGS
 
@@ -25,7 +24,7 @@ Figures = Iterator[tuple[str, float]]
 MIB = 1 << 20
 PROGRAMS = ("pyswarmd", "gateway", "manager", "etcd", "dockerd", "containerd")
 #: What a busy host, or a process that ends meanwhile, makes of a measurement. The sample then lacks its figures.
-_MISSED = (OSError, http.client.HTTPException, LabFailure, subprocess.TimeoutExpired)
+_MISSED = (OSError, http.client.HTTPException, AssertionError, subprocess.TimeoutExpired)
 
 
 def take(cluster: Cluster, temporary: Path, dashboard_pid: int) -> Sample:
@@ -43,7 +42,8 @@ def take(cluster: Cluster, temporary: Path, dashboard_pid: int) -> Sample:
         add(host.name, _processes(host, is_leader=host.name == leader))
         add(host.name, _directories(host), _saved_logs(host), _logs(host), _engine(host), _mounts(host))
         add(host.name, _network(cluster, host.name), _metrics(cluster, host.name))
-    add("h1", _stored(cluster), _timeline(cluster), _etcd(cluster), _usage("dashboard", [dashboard_pid]))
+    add("h1", _stored(cluster), _left_by_schedules(cluster), _timeline(cluster), _etcd(cluster))
+    add("h1", _usage("dashboard", [dashboard_pid]))
     add("all hosts", iter([("temporary files", len(list(temporary.rglob("*"))))]))
     return sample
 
@@ -190,10 +190,20 @@ def _timeline(cluster: Cluster) -> Figures:
 
 def _stored(cluster: Cluster) -> Figures:
     """The kinds that have no metric."""
-    for path in ("/secrets", "/configs", "/pyswarm/backups", "/pyswarm/operations", "/pyswarm/domains"):
+    for path in ("/secrets", "/configs", "/pyswarm/operations", "/pyswarm/domains"):
         status, listed = cluster.request("GET", path)
         if status == http.client.OK:
             yield f"stored: {path.rpartition('/')[2]}", len(listed)
+
+
+def _left_by_schedules(cluster: Cluster) -> Figures:
+    """A schedule adds one object a minute, which a sum of all objects would hide in its noise."""
+    yield "tasks of the scheduled job", len(cluster.tasks("books_report"))
+    backups = cluster.get("/pyswarm/backups")
+    scheduled = [backup["Volume"] for backup in backups if backup["Scheduled"]]
+    # The other volumes keep more scheduled backups than a run makes.
+    yield "scheduled backups of the sized volume", scheduled.count("books_sized")
+    yield "unscheduled backups", len(backups) - len(scheduled)
 
 
 def _etcd(cluster: Cluster) -> Figures:
