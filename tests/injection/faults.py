@@ -155,7 +155,13 @@ def _descriptors(dice: Dice) -> None:
         wrap(os, name)(opening)
     for name in ("pidfd_open", "memfd_create"):
         wrap(linux_calls, name)(opening)
-    wrap(socket, "socketpair")(opening)
+
+    @wrap(socket, "socketpair")
+    def socket_pair(original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        # gRPC makes a pair when a process first uses it, and dies of SIGSEGV if it cannot.
+        if not sys._getframe(2).f_globals["__name__"].startswith("grpc."):
+            _fail_descriptor(dice, "socketpair")
+        return original(*args, **kwargs)
 
     @wrap(socket.socket, "__init__")
     def new_socket(original: Callable[..., None], *args: Any, **kwargs: Any) -> None:

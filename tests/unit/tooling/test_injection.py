@@ -45,6 +45,22 @@ dice.follow(FaultPlan(clock_offset_s=-90))
 if time.time() < now_s:
     print("clock")
 """
+_START_GRPC = """
+import asyncio, sys
+import grpc.aio
+sys.path.append("tests")
+from injection import faults
+from injection.protocol import FaultPlan
+
+async def main():
+    dice = faults.Dice("daemon", lambda kind, what: None)
+    faults.install(dice)
+    dice.follow(FaultPlan(rates={"daemon": {"descriptors": 1.0, "thread": 1.0}}))
+    grpc.aio.server()
+    dice.follow(FaultPlan())
+
+asyncio.run(main())
+"""
 
 
 def test_the_calls_fail_only_in_the_process_of_the_plan(tmp_path: Path) -> None:
@@ -52,6 +68,10 @@ def test_the_calls_fail_only_in_the_process_of_the_plan(tmp_path: Path) -> None:
     failed = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
     # The round checks the other two kinds, which need root and an engine.
     assert set(failed) == {*FaultKind, "clock"} - {FaultKind.NFT, FaultKind.ENGINE}
+
+
+def test_the_calls_without_which_grpc_crashes_are_spared() -> None:
+    subprocess.run([sys.executable, "-P", "-c", _START_GRPC], cwd=ROOT, check=True)
 
 
 def test_a_seed_decides_the_schedule_and_each_process_meets_each_kind_within_a_minute() -> None:
