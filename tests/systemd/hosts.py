@@ -3,6 +3,7 @@
 They reach each other over a switch in a network namespace, and nobody else.
 """
 
+import fcntl
 import os
 import re
 import shutil
@@ -268,12 +269,15 @@ def make_once(folder: Path, make: Callable[[], None], *inputs: str) -> None:
     dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     needed = "\n".join((*dependencies, *FOR_BUILD, *FOR_CAPTURE, CONSTRAINTS.read_text(), *inputs))
     stamp = folder / "made"
-    if not stamp.exists() or stamp.read_text() != needed:
-        with step(f"packages are fetched into {folder}, once"):
-            shutil.rmtree(folder, ignore_errors=True)
-            folder.mkdir(parents=True)
-            make()
-            stamp.write_text(needed)
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with open(folder.parent / ".lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the runs of two checkouts share the folder
+        if not stamp.exists() or stamp.read_text() != needed:
+            with step(f"packages are fetched into {folder}, once"):
+                shutil.rmtree(folder, ignore_errors=True)
+                folder.mkdir(parents=True)
+                make()
+                stamp.write_text(needed)
 
 
 def make_root(folder: Path, suite: str, *packages: str) -> None:
