@@ -160,10 +160,13 @@ class RaftNode:
     async def stop(self) -> None:
         """Stops and closes the files. Callers still waiting get an error."""
         self._stopping = True
-        if self._disk_watchdog is not None:
-            self._disk_watchdog.cancel()
         self._driver.wake()
-        await self._driver.stopped()
+        try:
+            # A disk that hangs holds this wait up, and a leader must give up its leadership meanwhile.
+            await self._driver.stopped()
+        finally:
+            if self._disk_watchdog is not None:
+                self._disk_watchdog.cancel()
         # One more turn of the loop, so that the last effects reach the applier and nobody is left waiting.
         await asyncio.sleep(0)
         if self._applier is not None:

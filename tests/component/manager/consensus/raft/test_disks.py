@@ -114,6 +114,23 @@ async def test_a_leader_whose_disk_hangs_gives_up_its_lead_when_another_is_elect
     assert [leads for name, leads, _ in cluster.leaderships if name == "a"] == [True, False]
 
 
+async def test_a_leader_whose_disk_hangs_gives_up_its_lead_while_it_stops(cluster: RaftCluster) -> None:
+    disk = HangingDisk(0.0)
+    first = await cluster.start("a", ["a"], disk)
+    await eventually(lambda: first.is_leader)
+    await cluster.join("b")
+    await cluster.settled()
+    disk.answers.clear()
+    try:
+        with pytest.raises(OutcomeUnknown):
+            await first.propose(b"hangs", timeout_s=0.05)
+        stopping = asyncio.ensure_future(first.stop())
+        await eventually(lambda: not first.is_leader, what="the leader gives up")
+    finally:
+        disk.answers.set()
+    await stopping
+
+
 async def test_the_only_manager_says_that_its_disk_hangs(
     cluster: RaftCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
