@@ -3,7 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _TESTS = "component/manager/tasks/dispatcher/test_silence.py"
-_SIMULATION = "sim/test_hosts.py"
+_SIMULATION = "sim/test_hosts.py::test_a_host_that_keeps_answering_loses_no_task_within_the_limit"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
