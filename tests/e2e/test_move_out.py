@@ -8,6 +8,7 @@ from support.cluster import NO_DEFAULT_BACKUPS, Cluster
 from support.compose_server import SERVER, compose_server, project
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
+from support.repository import ROOT
 from support.runbook import Runbook
 from support.volume_commands import IDLE, inside, pyswarm
 
@@ -62,7 +63,7 @@ def test_every_kind_of_mount_keeps_its_data_owners_and_modes(tmp_path: Path) -> 
             names = pyswarm(swarm, "volume", "ls", "--format", "{{.Name}}").split()
             return next((name for name in names if name.startswith(start)), "")
 
-        page = Runbook("../guides/move-out.md", lab, directory)
+        page = Runbook(ROOT / "docs/guides/move-out.md", lab, directory)
         page.uses_engines = True
         page.values |= {
             "docker compose": str(compose),

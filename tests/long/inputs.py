@@ -4,9 +4,11 @@ The inputs of a part are:
 
 - The product: the source, the installer, the lab, the examples and the pinned versions.
 - The part's own files, their ``conftest.py`` files, and all modules of the tests that these files import.
-- The data and the scripts in each folder of ``tests`` from which the part has a module. The files of a folder
-  without modules, such as ``tests/golden``, are inputs of every part.
-- The pages that the part's modules name, because some tests run a page's commands.
+- The data and the scripts in each folder of ``tests`` from which the part has a module, and the modules that
+  these scripts import. The files of a folder without modules, such as ``tests/golden``, are inputs of every part.
+- The pages that the part's modules name by a path that begins with ``docs/``, because some tests run a page's
+  commands.
+- The list of failed seeds, if the list names one of the part's test files.
 
 Where the rules cannot tell, they count a file as an input, because a needless run costs less than a missed fault.
 """
@@ -25,7 +27,8 @@ from support.seeds import FAILED_SEEDS
 PASSES_FILE, CAUGHT_MUTANTS_FILE = "tests/long/passes.json", "tests/mutants/caught.json"
 #: The files in which the runs themselves record their results.
 _RECORDS = {PASSES_FILE, CAUGHT_MUTANTS_FILE, FAILED_SEEDS}
-#: What is at the top of the repository, and is not a part of the product. Neither is any Markdown file.
+#: What is at the top of the repository, and is not a part of the product. Neither is a Markdown file
+#: outside the examples.
 _NOT_PRODUCT = ("tests", "benchmarks", "docs", ".ci", ".links", ".gitignore", "LICENSE", "Makefile")
 
 
@@ -52,7 +55,8 @@ class Checkout:
             if name.startswith("tests/")
             and (_folder_of(name) in folders or _folder_of(name) not in folders_with_modules)
         }
-        return used | data | set(filter(_is_product, self._files))
+        scripts = self._used_by(name for name in data if _folder_of(name) in folders)
+        return used | data | scripts | set(filter(_is_product, self._files))
 
     def hash_of(self, own_files: Iterable[str], command: Iterable[str]) -> str:
         """Returns a hash of a part's inputs and of the words of its command."""
@@ -91,6 +95,8 @@ class Checkout:
     def _used_directly_by(self, name: str) -> Iterator[str]:
         if _is_test(name):
             yield from {f"{folder}/conftest.py" for folder in PurePosixPath(name).parents} & self._files
+            if name.encode() in self._content(FAILED_SEEDS):
+                yield FAILED_SEEDS
         modules, pages = _names_in(self._content(name))
         for module in modules:
             # An import also runs the packages above the module.
@@ -126,4 +132,5 @@ def _is_test(name: str) -> bool:
 
 
 def _is_product(name: str) -> bool:
-    return name.partition("/")[0] not in _NOT_PRODUCT and not name.endswith(".md")
+    top = name.partition("/")[0]
+    return top not in _NOT_PRODUCT and (top == "examples" or not name.endswith(".md"))

@@ -33,9 +33,7 @@ def main() -> int:
     # The proxy's tests also run once for each release that they unpack themselves.
     only_own = " and ".join(f"not {release}" for release in programs.HAPROXY.suites)
     with copy_on_path(programs.newest(programs.HAPROXY)):
-        path = os.pathsep.join([*folders, os.environ["PATH"]])
-        # With CI, a test that lacks something fails, and is not skipped.
-        os.environ.update(PATH=path, CI="true")
+        os.environ["PATH"] = os.pathsep.join([*folders, os.environ["PATH"]])
         return call([sys.executable, "-m", "pytest", "-k", only_own, *(sys.argv[1:] or TESTS)], ROOT)
 
 

@@ -48,7 +48,8 @@ def pytest_command(arguments: list[str]) -> list[str]:
     """Returns the command that runs the long tests among those which the arguments choose."""
     pytest = [sys.executable, "-m", "pytest", "-m", "long", "--durations=15"]
     if arguments[0].startswith("tests/kernel"):
-        return [sys.executable, "tests/kernel/run.py", *pytest, *arguments]
+        # No variable reaches the test kernel by itself.
+        return [sys.executable, "tests/kernel/run.py", "env", "CI=true", *pytest, *arguments]
     if arguments[0].startswith(_IN_TURN):
         return [*pytest, "--verbose", *arguments]
     return [*pytest, "-n", str(_WORKERS), "--dist", "loadgroup", *arguments]
@@ -64,7 +65,7 @@ def all_parts() -> dict[str, Part]:
     parts["names"] = Part([sys.executable, _NAMES], [_NAMES])
     for name in _EMULATED:
         # The target installs further packages.
-        parts[name] = Part(["make", "--no-print-directory", f"test-{name}"], [f"tests/{name}/run.py"])
+        parts[name] = Part(["make", "--no-print-directory", f"test-{name}"], [f"tests/{name}/run.py", "Makefile"])
     newest_files = [test.partition("::")[0] for test in newest.TESTS]
     parts["newest"] = Part([sys.executable, _NEWEST], [_NEWEST, *newest_files])
     # Any test may be a mutant's. The program finds out which mutants are due.

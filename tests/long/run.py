@@ -27,7 +27,7 @@ def main() -> int:
     if unknown := [name for name in chosen if name not in known]:
         sys.exit(f"{unknown[0]} is neither a part nor a file: 'make test-long-status' lists the parts")
     if os.geteuid() != 0:
-        sys.exit("run this as root: a part would pass with its tests skipped")
+        sys.exit("run this as root: the parts start real hosts")
     return runner.run(chosen or runner.due())
 
 

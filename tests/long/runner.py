@@ -1,6 +1,7 @@
 """Runs parts one after the other, as each needs a quiet machine, and records with which inputs each has passed."""
 
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -13,6 +14,20 @@ from typing import NamedTuple
 from long.inputs import PASSES_FILE, Checkout
 
 INTERRUPTED = 128 + signal.SIGINT
+#: The variables that choose among a part's tests, or change what the tests do. A run with any of them is no pass.
+OPTIONS = (
+    "EAGER",
+    "ENDURANCE_SECONDS",
+    "LIBRARY_MB",
+    "PYSWARM_LAB_DAEMON",
+    "PYSWARM_MACHINE_EXAMPLES",
+    "PYSWARM_PARITY_ENGINE",
+    "PYSWARM_PARITY_LAB",
+    "PYSWARM_SEEDS",
+    "PYSWARM_TEST_BUSY_LOOPS",
+    "PYTEST_ADDOPTS",
+    "STEPS",
+)
 
 
 class Part(NamedTuple):
@@ -63,6 +78,8 @@ class Runner:
     def run(self, names: Sequence[str]) -> int:
         """Runs parts, also after a failure, so that one run finds all that is broken. Returns the exit code."""
         failed = []
+        if options := [name for name in OPTIONS if os.environ.get(name)]:
+            print(f"=== no pass is recorded: unset {' and '.join(options)} for a whole run", flush=True)
         for position, name in enumerate(names, 1):
             print(f"=== {name} ({position} of {len(names)})", flush=True)
             inputs_hash, began_s = self._hashes([name])[name], time.monotonic()
@@ -77,10 +94,10 @@ class Runner:
                 failed.append(name)
                 if name in passes and passes[name].inputs_hash == inputs_hash:
                     del passes[name]
-            elif self._hashes([name])[name] == inputs_hash:
-                passes[name] = Pass(inputs_hash, datetime.now(UTC).isoformat(timespec="milliseconds"), minutes)
-            else:
+            elif self._hashes([name])[name] != inputs_hash:
                 print(f"=== {name} stays due, because its inputs changed while it ran")
+            elif not options:
+                passes[name] = Pass(inputs_hash, datetime.now(UTC).isoformat(timespec="milliseconds"), minutes)
             write_records(self._file, {name: found._asdict() for name, found in passes.items()})
         print(self.table())
         if failed:
@@ -116,7 +133,8 @@ def call(command: Sequence[str], directory: Path) -> int:
     interrupts: list[int] = []
     before = signal.signal(signal.SIGINT, lambda number, _frame: interrupts.append(number))
     try:
-        code = subprocess.call(command, cwd=directory)
+        # With CI, a test that lacks a program or an engine fails, and is not skipped.
+        code = subprocess.call(command, cwd=directory, env=os.environ | {"CI": "true"})
     finally:
         signal.signal(signal.SIGINT, before)
     return INTERRUPTED if interrupts else code

@@ -66,12 +66,12 @@ class Runbook:
     what a reader would type in place of the page's examples, such as an ID.
     """
 
-    def __init__(self, name: str, lab: Lab, directory: Path) -> None:
+    def __init__(self, page: Path, lab: Lab, directory: Path) -> None:
         self.values = {"192.0.2.1": lab.ip("h1")}
         #: Whether ``docker`` reaches a host's engine, as it does on real hosts, instead of its pyswarmd.
         self.uses_engines = False
         self._lab, self._directory = lab, directory
-        self._left = list(commands_of((RUNBOOKS_DIR / name).read_text()))
+        self._left = list(commands_of(page.read_text()))
 
     def run(self, start: str, *, exit_code: int = 0, host: str = "h1", typed: str = "") -> str:
         """Runs the next command that begins with ``start``, and returns what it prints. ``typed`` is its input."""

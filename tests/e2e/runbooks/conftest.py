@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from support.cluster import NO_DEFAULT_BACKUPS
 from support.created_swarm import CreatedSwarm, installed_hosts
-from support.runbook import Runbook
+from support.runbook import RUNBOOKS_DIR, Runbook
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def swarm(tmp_path: Path) -> Iterator[CreatedSwarm]:
 @pytest.fixture
 def page(swarm: CreatedSwarm, request: pytest.FixtureRequest) -> Runbook:
     name = request.path.stem.removeprefix("test_").replace("_", "-")
-    book = Runbook(f"{name}.md", swarm.lab, swarm.directory)
+    book = Runbook(RUNBOOKS_DIR / f"{name}.md", swarm.lab, swarm.directory)
     book.values["/etc/pyswarm/metrics-token"] = str(swarm.directory / "metrics-token")
     return book
 

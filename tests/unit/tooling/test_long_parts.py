@@ -1,6 +1,8 @@
 """``make test-long`` leaves no test out, and knows what has passed."""
 
+import re
 import shutil
+import sys
 from collections import Counter
 from fnmatch import fnmatch
 from pathlib import Path
@@ -8,8 +10,9 @@ from pathlib import Path
 import pytest
 from long import parts
 from long.inputs import PASSES_FILE
-from long.runner import INTERRUPTED, Part, Runner
+from long.runner import INTERRUPTED, OPTIONS, Part, Runner
 from support.repository import ROOT, git
+from support.seeds import FAILED_SEEDS
 
 #: Each part notes that it ran, and then does what the file of its name says.
 PARTS = {
@@ -22,12 +25,14 @@ FILES = {
     ".lab/b": "",
     ".lab/c": "",
     PASSES_FILE: "{}",
+    FAILED_SEEDS: "tests/e2e/test_a.py::test_walk 17",
     "README.md": "",
     "agent/main.py": "",
     "benchmarks/api.py": "",
     "deploy/constraints.txt": "",
     "docs/guides/other.md": "",
     "docs/runbooks/disk.md": "",
+    "examples/shop/README.md": "",
     "tests/arm/boot.sh": "",
     "tests/arm/machine.py": "",
     "tests/arm/run.py": "import machine",
@@ -36,10 +41,11 @@ FILES = {
     "tests/e2e/test_b.py": "PAGES = 'docs/runbooks'",
     "tests/golden/state.bin": "",
     "tests/support/fake.py": "",
-    "tests/support/script.py": "",
+    "tests/support/of_script.py": "",
+    "tests/support/script.py": "import of_script",
     "tests/support/shop.py": "def order():\n    from support import waiting",
     "tests/support/waiting.py": "",
-    "tests/unit/test_quick.py": "from support import fake",
+    "tests/unit/test_quick.py": "from support import fake, of_script",
 }
 
 
@@ -75,7 +81,9 @@ def ran(root: Path) -> str:
 
 
 @pytest.fixture
-def runner(tmp_path: Path) -> Runner:
+def runner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Runner:
+    for name in (*OPTIONS, "CI"):
+        monkeypatch.delenv(name, raising=False)
     git("init", root=tmp_path)
     for name, text in FILES.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -126,7 +134,10 @@ def test_an_interrupted_part_cleans_up_and_the_next_run_begins_with_it(runner: R
         ("tests/e2e/test_a.py", "a"),
         ("tests/support/waiting.py", "a"),
         ("tests/support/script.py", "a"),
+        ("tests/support/of_script.py", "a"),
+        (FAILED_SEEDS, "a"),
         ("docs/runbooks/disk.md", "b"),
+        ("examples/shop/README.md", "a b c"),
         ("tests/arm/machine.py", "c"),
         ("tests/arm/boot.sh", "c"),
         ("tests/support/fake.py", ""),
@@ -156,3 +167,25 @@ def test_a_part_whose_inputs_change_while_it_runs_stays_due(runner: Runner, tmp_
     (tmp_path / ".lab/a").write_text("echo >> agent/main.py")
     (tmp_path / ".lab/b").write_text("echo >> README.md")
     assert (runner.run(runner.due()), runner.due()) == (0, ["a"])
+
+
+@pytest.mark.parametrize("variable", ["PYTEST_ADDOPTS", "ENDURANCE_SECONDS", "STEPS"])
+def test_a_run_with_an_option_is_no_pass(
+    runner: Runner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    monkeypatch.setenv(variable, "1")
+    assert (runner.run(["a"]), ran(tmp_path), runner.due()) == (0, "a", ["a", "b", "c"])
+
+
+def test_each_variable_that_a_test_reads_is_an_option_or_leaves_the_test_as_it_is() -> None:
+    harmless = {"CI", "ENDURANCE_SEED", "KILL_FROM", "PYSWARM_LAB_PREFIX", "PYSWARM_SCREENSHOTS"}
+    harmless |= {"PYTEST_XDIST_WORKER", "XDG_CACHE_HOME"}
+    lines = git("grep", "--untracked", "-hF", "os.environ.get(", "tests", ":!tests/mutants")
+    assert set(re.findall(r'environ\.get\("(\w+)"', lines)) - harmless - set(OPTIONS) == set()
+
+
+def test_a_part_that_lacks_a_program_fails(runner: Runner, tmp_path: Path) -> None:
+    script = "from support.env import require_binary; require_binary('missing')"
+    (tmp_path / ".lab/a").write_text(f'cd {ROOT}/tests; {sys.executable} -c "{script}" 2>{tmp_path}/.lab/said')
+    assert runner.run(["a"]) == 1
+    assert "Failed: the test environment lacks something" in (tmp_path / ".lab/said").read_text()
