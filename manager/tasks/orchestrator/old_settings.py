@@ -50,7 +50,7 @@ from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volu
 from pyswarm.manager.resources.volume_records.paths import recordable
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean, is_same_release
-from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings, is_halted
+from pyswarm.manager.tasks.orchestrator.plan_rollback import can_keep_old_settings, is_halted, started_at
 from pyswarm.manager.tasks.scheduler import constraints
 
 
@@ -119,6 +119,9 @@ def _model_for_returning_node(view: View, service: Service, last: Task) -> Task 
     """
     if service.canaries is not None and not is_canary(service, last.slot_key):
         return None
+    # A node that left after this update began has missed nothing, and others may run a release that has failed.
+    if (begun := started_at(service)) is not None and told_to_end_at(last) > begun:
+        return last
     others = (
         t for t in view.tasks.by_service(service.id) if t.is_wanted and t.spec_version < service.spec_version
     )

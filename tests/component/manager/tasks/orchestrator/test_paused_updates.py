@@ -220,6 +220,17 @@ async def test_a_returning_node_does_not_bring_back_a_replaced_release(site: Sit
     assert image_of(await site.replaced(away, reboot)) == "web:2"
 
 
+async def test_a_reboot_during_a_pause_does_not_spread_a_release_that_was_never_completed(site: Site) -> None:
+    mode = ServiceMode(everywhere=GlobalService())
+    await site.create(spec_of("web:1", mode=mode))
+    all_but_one = UpdateConfig(parallelism=len(site.user.wanted("web")) - 1, delay_ns=3600 * 10**9)
+    await site.update(spec_of("web:2", mode=mode, update_config=all_but_one))
+    await site.update(spec_of("crash", mode=mode))
+    assert site.user.status("web")[0] == "paused"
+    (last,) = [task for task in site.user.wanted("web") if image_of(task) == "web:1"]
+    assert image_of(await site.replaced(last, reboot)) == "web:1"
+
+
 async def test_a_second_failed_release_does_not_bring_the_first_one_back(site: Site) -> None:
     old = await site.pause(spec_of("web:1"), spec_of("crash"))
     await site.update(spec_of("missing"))
