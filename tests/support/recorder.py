@@ -23,7 +23,7 @@ def answer_without_history(path: str) -> Any:
     if path.startswith("/pyswarm/projects/"):
         return [] if path.endswith("/deployments") else {"Holder": ""}
     empty: dict[str, Any] = {
-        "/pyswarm/stacks/compare": {"Secrets": [], "Configs": [], "Services": []},
+        "/pyswarm/stacks/compare": {"Secrets": [], "Configs": [], "Services": [], "UnsettledServices": []},
         "/pyswarm/volumes": {"Volumes": []},
         "/pyswarm/operations": [],
     }

@@ -84,6 +84,7 @@ def _ask_leader(
         answer = client.post("/pyswarm/stacks/compare", {**by_field(batch), "Services": services})
         changed.update((kind, name) for kind, field in fields.items() for name in answer[field])
         rebuilt.update(answer["Services"])
-        unsettled.update(answer.get("UnsettledServices", ()))  # The previous release lacks this field.
+        # The previous release lacks this field, so any image may be unsettled.
+        unsettled.update(answer.get("UnsettledServices", services))
         services = []
     return changed, rebuilt, unsettled

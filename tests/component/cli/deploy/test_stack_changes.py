@@ -240,6 +240,23 @@ async def test_a_stack_is_not_up_to_date_if_the_users_host_does_not_say_whether_
     assert UP_TO_DATE not in output
 
 
+async def test_every_service_is_sent_to_a_manager_that_cannot_name_the_unsettled_images(
+    swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_idle(swarm, 1, revision=1)
+    await deploy(swarm)
+    post = Client.post
+
+    def as_previous_release(client: Client, path: str, *rest: Any, **named: Any) -> Any:
+        answer = post(client, path, *rest, **named)
+        if path == "/pyswarm/stacks/compare":
+            del answer["UnsettledServices"]
+        return answer
+
+    monkeypatch.setattr(Client, "post", as_previous_release)
+    assert updated(await deploy(swarm)) == ["s000"]
+
+
 async def test_a_variable_without_a_value_differs_from_the_text_null(
     swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
