@@ -401,8 +401,10 @@ class VersionWalk:
         abandoned, had_canaries = self._service()["Spec"], self._stable_count is not None
         result = self.clients.run("service", "rollback", "-q", WEB)
         self._world.wait(_SETTLE_S)
-        # A rollback that would only remove a restriction is refused, and the service must be as good as back.
-        is_refused = not (result.is_ok or had_canaries) and "a rollback never removes" in result.output
+        # A rollback that would only remove a restriction, or only change the number of canaries, is refused. The
+        # service must then be as good as back.
+        reasons = ("a rollback never removes", "a rollback keeps the number of canaries")
+        is_refused = not (result.is_ok or had_canaries) and any(reason in result.output for reason in reasons)
         target = self._good if self._pending else self._former
         self._check_rollback(target, abandoned, [WEB], None if is_refused else result)
         if not had_canaries or self._rng.random() >= 0.4:
