@@ -3,7 +3,7 @@
 - The status names each fault that hangs.
 - No daemon has exited. A manager or gateway has exited only for a cause that docs/design/supervision.md lists.
 - Within two minutes the swarm has converged by itself, each feature works again, each loop that ran before the
-  faults runs, and the status has no problem but true warnings about crashes.
+  faults runs, and the status has no problem but true warnings about crashes and postponed copies of backups.
 - The status has never called the swarm healthy after a service had not answered for a minute.
 - Nothing is lost that the swarm has confirmed.
 """
@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from endurance.hangs import inject_hangs
-from endurance.project import Books
+from endurance.project import VOLUMES, Books
 from endurance.verdicts import observed
 from injection.injector import InjectedSwarm
 from injection.protocol import PROCESSES, FaultKind, ProcessExit
@@ -184,14 +184,24 @@ def _problems(swarm: InjectedSwarm) -> dict[str, Any]:
 
 
 def _new_problems(swarm: InjectedSwarm, earlier: set[str], exits: list[LabIncident]) -> list[str]:
-    """Returns the problems of the status, except for those from before the faults and true warnings of crashes."""
+    """Returns the problems of the status, except for those from before the faults, true warnings of crashes, and
+    postponed copies.
+    """
     node_ids = {node["Description"]["Hostname"]: node["ID"] for node in swarm.nodes()}
     crashes = Counter(f"node/{node_ids[incident.host]}/crashes/{incident.process}" for incident in exits)
     return [
         f"{problem['Title']} ({problem['Cause']})"
         for problem_id, problem in _problems(swarm).items()
-        if problem_id not in earlier and crashes[problem_id] < MIN_CRASHES
+        if problem_id not in earlier and crashes[problem_id] < MIN_CRASHES and not is_postponed_copy(problem)
     ]
+
+
+def is_postponed_copy(problem: Mapping[str, Any]) -> bool:
+    """Returns whether a problem is a failed copy of backups that the swarm tries again only after ten minutes. A
+    manual backup ends that pause, so the volumes that the round backs up must have their copies in time.
+    """
+    is_copy = (problem["Kind"], problem["Aspect"]) == ("backup", "copy")
+    return is_copy and problem["Name"].rpartition("/")[2] not in VOLUMES
 
 
 def _wait_for(faults: Callable[[], list[str]], deadline: Deadline, what: str) -> None:

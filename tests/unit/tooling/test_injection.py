@@ -5,7 +5,7 @@ import sys
 from itertools import product
 from pathlib import Path
 
-from endurance.round import dead_loops, is_listed_cause
+from endurance.round import dead_loops, is_listed_cause, is_postponed_copy
 from injection.protocol import PROCESSES, FaultKind, ProcessExit
 from injection.schedule import schedule
 from support.repository import ROOT
@@ -98,3 +98,10 @@ def test_only_a_start_and_the_raft_log_may_end_a_child() -> None:
     assert is_listed_cause(ProcessExit("manager", True, ("RaftStorageError", "OSError"), ""))
     assert not is_listed_cause(ProcessExit("manager", True, ("OSError",), ""))
     assert not is_listed_cause(ProcessExit("daemon", False, ("OSError",), ""))
+
+
+def test_only_the_copy_of_a_volume_without_a_manual_backup_may_be_postponed() -> None:
+    problem = {"Kind": "backup", "Aspect": "copy", "Name": "h2/books_data"}
+    assert is_postponed_copy(problem)
+    assert not is_postponed_copy(problem | {"Name": "h2/books_plain"})
+    assert not is_postponed_copy(problem | {"Aspect": "damage"})
