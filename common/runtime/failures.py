@@ -19,7 +19,7 @@ from typing import Self
 import msgspec
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.log import get_logger, traceback_text
 from pyswarm.common.text import one_line
 from pyswarm.common.types.failures import FailedObject
 
@@ -121,7 +121,7 @@ class FailureRecord:
         if failed_object is not None:
             fields[failed_object.kind] = failed_object.id
         if is_new:
-            text = "".join(traceback.format_exception(error)).encode(errors="backslashreplace").decode()
+            text = traceback_text(error).encode(errors="backslashreplace").decode()
             self._tracebacks.append(KeptTraceback(part, time.time(), text))
             fields["exception"] = text
         log.error(LOG_EVENT, **fields)

@@ -2,6 +2,7 @@
 
 import logging
 import sys
+import traceback
 from collections.abc import MutableMapping
 from contextlib import suppress
 from typing import Any, TextIO, cast
@@ -26,6 +27,14 @@ class _LossyStream:
             self._stream.flush()
 
 
+def traceback_text(error: BaseException) -> str:
+    """Returns the traceback of ``error``, or only the error if the process lacks the descriptors to format it."""
+    try:
+        return "".join(traceback.format_exception(error))
+    except OSError:  # Python imports further modules for its first traceback.
+        return f"{type(error).__name__}: {error}\n"
+
+
 def configure_logging(component: str, level: str = "info") -> None:
     """Sets up the logs of this process. Every line of pyswarm's own loggers names ``component``."""
 
@@ -42,7 +51,7 @@ def configure_logging(component: str, level: str = "info") -> None:
             name_component,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
-            structlog.processors.format_exc_info,
+            structlog.processors.ExceptionRenderer(lambda exc_info: traceback_text(exc_info[1]).rstrip("\n")),
             renderer,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),

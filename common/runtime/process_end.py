@@ -6,7 +6,6 @@ because a process that fails may be unable to open anything. It stays empty if t
 
 import faulthandler
 import os
-import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,7 +13,7 @@ from typing import NoReturn
 
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.failures import describe
-from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.log import get_logger, traceback_text
 
 log = get_logger("process")
 
@@ -57,7 +56,7 @@ def _write_reason(error: BaseException) -> None:
     if isinstance(error, PyswarmError):
         text = " ".join(str(error).splitlines())
     else:
-        text = "".join([describe(error)[0], "\n", *traceback.format_exception(error)])
+        text = f"{describe(error)[0]}\n{traceback_text(error)}"
     if _files:
         with suppress(OSError):
             os.write(_files[-1], text.encode(errors="backslashreplace"))
