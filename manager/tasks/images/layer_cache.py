@@ -2,21 +2,25 @@
 
 The layers are copies of what nodes or backup stores have, so the cache may remove them at any time. They are
 removed after a while without use, when other layers need the room, and when the manager restarts.
+
+Only threads write to the disk, because a manager must still answer while its disk hangs. Each file has a new name,
+so that a late removal never deletes a layer that was added again.
 """
 
 import asyncio
 import hashlib
 import shutil
-from collections.abc import AsyncGenerator, Collection, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import msgspec
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.asyncio_tasks import uninterrupted
 from pyswarm.common.runtime.clock import Clock
 
 PIECE_BYTES = 512 * 1024
@@ -48,6 +52,7 @@ class CachedImage(msgspec.Struct, frozen=True):
 
 @dataclass
 class _Layer:
+    path: Path
     size: int
     used_s: float
 
@@ -56,16 +61,24 @@ class _Layer:
 class NewLayer:
     """An image layer that is being written to the cache, with its size and its checksum so far."""
 
-    file: IO[bytes]
+    path: Path
     size: int = 0
     digest: Any = field(default_factory=hashlib.sha256)
+
+    def create(self) -> None:
+        """Creates the layer's empty file. It blocks, and may raise OSError."""
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.path.touch()
 
     def put(self, data: bytes) -> None:
         """Appends data to the layer's file, and updates its size and checksum. It blocks, and may raise
         OSError.
         """
         self.digest.update(data)
-        self.size += self.file.write(data)
+        # This mode does not create the file again after a cancelled transfer has removed it.
+        with self.path.open("r+b") as file:
+            file.seek(self.size)
+            self.size += file.write(data)
 
 
 class LayerCache:
@@ -119,41 +132,36 @@ class LayerCache:
         Raises InvalidArgument at the end if the content does not match ``digest``, and FailedPrecondition for a
         disk error.
         """
-        path = self._path(digest)
-        aside = path.with_name(f"new-{new_id()}")
-        try:
-            self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            file = aside.open("xb")
-        except OSError as exc:
-            raise _no_room(exc) from exc
-        layer = NewLayer(file)
+        layer = NewLayer(self._folder / new_id())
+        unused: Path | None = layer.path
         self._new.append(layer)
         try:
-            with file:
-                yield layer
+            await uninterrupted(asyncio.to_thread(layer.create))
+            yield layer
             found = f"sha256:{layer.digest.hexdigest()}"
             if found != digest:
                 raise InvalidArgument(f"a layer has the digest {found} instead of {digest}")
-            aside.rename(path)
-            self._layers[digest] = _Layer(layer.size, self._clock.monotonic())
+            if digest not in self._layers:  # Another transfer may have added the layer meanwhile.
+                self._layers[digest], unused = _Layer(layer.path, layer.size, self._clock.monotonic()), None
         except OSError as exc:
             raise _no_room(exc) from exc
         finally:
             self._new.remove(layer)
-            aside.unlink(missing_ok=True)
+            if unused is not None:
+                await _delete(unused)
 
     async def write(self, layer: NewLayer, data: bytes, needed: Collection[str]) -> None:
         """Appends data to a new layer, first evicting the least recently used layers if space is short.
 
         The ``needed`` layers are not evicted. Raises FailedPrecondition if there is still no room.
         """
-        self._make_room(len(data), needed)
+        await self._make_room(len(data), needed)
         try:
             await asyncio.to_thread(layer.put, data)
         except OSError as exc:
             raise _no_room(exc) from exc
 
-    def _make_room(self, size: int, needed: Collection[str]) -> None:
+    async def _make_room(self, size: int, needed: Collection[str]) -> None:
         limits = self._limits
         while True:
             disk = shutil.disk_usage(self._folder)
@@ -164,7 +172,7 @@ class LayerCache:
             others = [digest for digest in self._layers if digest not in needed]
             if not others:
                 raise FailedPrecondition("this manager's disk has no room for the image")
-            self._remove(min(others, key=lambda digest: self._layers[digest].used_s))
+            await self._remove(min(others, key=lambda digest: self._layers[digest].used_s))
 
     # --- reading ---
 
@@ -179,7 +187,7 @@ class LayerCache:
         if image is None or digest not in image.layers:
             raise NotFound("this manager does not have the layer any more")
         try:
-            with self._path(digest).open("rb") as file:
+            with self._layers[digest].path.open("rb") as file:
                 file.seek(offset)
                 while piece := await asyncio.to_thread(file.read, PIECE_BYTES):
                     yield piece
@@ -187,23 +195,32 @@ class LayerCache:
         except OSError as exc:
             raise Unavailable(f"this manager cannot read the layer: {exc.strerror}") from exc
 
-    @contextmanager
-    def linked(self, names: Mapping[str, str]) -> Iterator[Path]:
+    @asynccontextmanager
+    async def linked(self, names: Mapping[str, str], files: Mapping[str, bytes]) -> AsyncGenerator[Path, None]:
         """Provides a temporary directory with hard links to cached layers, which stay even if the cache evicts the
         layers.
 
-        ``names`` maps each layer's digest to its file name.
+        ``names`` maps each layer's digest to its file name. ``files`` has the content of further files, by name.
         """
         directory = self._folder / f"linked-{new_id()}"
-        try:
+        if self.lacking(names):
+            raise NotFound("this manager does not have the layer any more")
+        targets = {name: self._layers[digest].path for digest, name in names.items()}
+
+        def fill() -> None:
             directory.mkdir(mode=0o700, parents=True)
-            for digest, name in names.items():
-                (directory / name).hardlink_to(self._path(digest))
+            for name, target in targets.items():
+                (directory / name).hardlink_to(target)
+            for name, content in files.items():
+                (directory / name).write_bytes(content)
+
+        try:
+            await uninterrupted(asyncio.to_thread(fill))
             yield directory
         except OSError as exc:
             raise _no_room(exc) from exc
         finally:
-            shutil.rmtree(directory, ignore_errors=True)
+            await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
     def _touch(self, digest: str) -> None:
         if (layer := self._layers.get(digest)) is not None:
@@ -214,23 +231,24 @@ class LayerCache:
     async def run(self) -> None:
         """Periodically removes the layers that were not used for a while, until it is cancelled."""
         while True:
-            self.tidy()
+            await self.tidy()
             await self._clock.sleep(self._limits.unused_s / 10)
 
-    def tidy(self) -> None:
+    async def tidy(self) -> None:
         """Removes the layers that were not used for ``unused_s``, and the images that need them."""
         until_s = self._clock.monotonic() - self._limits.unused_s
-        for digest in [digest for digest, layer in self._layers.items() if layer.used_s <= until_s]:
-            self._remove(digest)
+        await self._remove(*(digest for digest, layer in self._layers.items() if layer.used_s <= until_s))
 
-    def _remove(self, digest: str) -> None:
-        del self._layers[digest]
-        self._images = {key: image for key, image in self._images.items() if digest not in image.layers}
-        with suppress(OSError):
-            self._path(digest).unlink()
+    async def _remove(self, *digests: str) -> None:
+        paths = [self._layers.pop(digest).path for digest in digests]
+        self._images = {key: image for key, image in self._images.items() if not self.lacking(image.layers)}
+        for path in paths:
+            await _delete(path)
 
-    def _path(self, digest: str) -> Path:
-        return self._folder / digest.partition(":")[2]
+
+async def _delete(path: Path) -> None:
+    with suppress(OSError):
+        await asyncio.to_thread(path.unlink)
 
 
 def _no_room(exc: OSError) -> FailedPrecondition:

@@ -119,9 +119,9 @@ class StoredImages:
     async def _save_image(self, repository: ServedRepository, name: str, key: str) -> None:
         image = await self._supply.image(name, key)
         manifest = {"Config": _CONFIGURATION, "RepoTags": [name], "Layers": list(map(_file_name, image.layers))}
-        with self._layer_cache.linked({digest: _file_name(digest) for digest in image.layers}) as directory:
-            (directory / _CONFIGURATION).write_bytes(image.configuration)
-            (directory / "manifest.json").write_text(json.dumps([manifest]))
+        names = {digest: _file_name(digest) for digest in image.layers}
+        files = {_CONFIGURATION: image.configuration, "manifest.json": json.dumps([manifest]).encode()}
+        async with self._layer_cache.linked(names, files) as directory:
             await _run(repository, "backup", "--host=pyswarm", f"--tag={key}", f"--tag={name}", ".", cwd=directory)
 
     async def load(self, key: str) -> CachedImage | None:
