@@ -246,7 +246,8 @@ def update(client: Client, ref: str, detach: bool, **flags: str | None) -> None:
 def adopt(client: Client, ref: str, slot: str) -> None:
     """Make a slot use another node's copy of its volume, as listed by 'service why'.
 
-    The slot's task restarts on that node. No data is copied or deleted.
+    The slot's task restarts on that node, and uses that node's copies of all its volumes. No data is copied or
+    deleted.
 
     Without a service, the volume takes the place of the missing one of its name, or is chosen among several that
     no service has used. One that was made for an image's VOLUME returns to its service, or goes to the SERVICE

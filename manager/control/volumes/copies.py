@@ -398,7 +398,7 @@ def _adopt_group(tx: Transaction, first: Volume, target: str, names: Collection[
     The same goes for all volumes in the group of ``first``.
 
     ``names`` are the volumes that ``target`` has. No data is copied. Returns notes about the volumes that are no
-    longer used.
+    longer used, and about those that are adopted together with ``first``.
     """
     view, name = tx.view, first.spec.name
     node, group = view.nodes.find(target), group_of(view, first)
@@ -421,6 +421,9 @@ def _adopt_group(tx: Transaction, first: Volume, target: str, names: Collection[
     ]
     for volume in volumes:
         adopt_copy(tx, volume, target, group.slots)
+        if volume.spec.name != name:
+            ref = on_host(node.description.hostname, volume.spec.name)
+            notes.append(f"{ref} is adopted too, because it is used together with {name}")
     return notes
 
 

@@ -14,6 +14,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
@@ -168,11 +169,14 @@ class Admin:
 
     def adopt(self, ref: str, *slot: str) -> bool:
         """Runs ``volume adopt``, and returns whether it succeeded. Once a slot has adopted a volume, the backups
-        of its former volume count as outdated.
+        of its former volume count as outdated. The volumes that are used together are adopted together.
         """
         where, name = split_ref(ref)
-        if (directory := self._world.host(where).volumes.get(name)) is not None:
-            self._model.expected_in(name).asked.add(directory.data)
+        view = self._world.store.view
+        groups = (group_of(view, volume) for volume in self.volumes() if volume.spec.name == name)
+        for adopted in {name, *(volume.spec.name for group in groups for volume in group.volumes)}:
+            if (directory := self._world.host(where).volumes.get(adopted)) is not None:
+                self._model.expected_in(adopted).asked.add(directory.data)
         is_alone = sum(each.spec.name == name for each in self.volumes()) == 1
         uids = {each.uid for each in self.volumes() if each.spec.name == name}
         earlier = {origin_of(each.snapshot.id) for each in self.backups() if each.repository.volume_id in uids}

@@ -113,6 +113,18 @@ def test_an_outdated_copy_can_be_adopted_and_the_other_one_is_outdated_then(user
     assert [copy.node_id for copy in user.records[DATA].outdated] == [target.node_id]
 
 
+def test_an_adoption_names_the_other_paths_that_go_back_to_older_data(user: User) -> None:
+    files = "/srv/app/files"
+    user.up(db=[f"{DATA}:/data", f"{files}:/files"])
+    former = user.write(1)
+    (target,) = user.others(former)
+    user.run(f"volume move {DATA} {target.name}")
+    user.write(1, 2)
+    said = user.run(f"volume adopt {former.name}:{files}")
+    assert user.started_on[-1] == (1,)
+    assert f"{former.name}:{DATA} is adopted too, because it is used together with {files}" in said
+
+
 def test_a_drain_takes_the_path_along_and_back(user: User) -> None:
     user.up()
     for data in ((1,), (1, 2)):
