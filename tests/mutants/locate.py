@@ -25,7 +25,7 @@ def sources() -> dict[str, str]:
 def definitions(file: str) -> list[tuple[str, int, int]]:
     """The name of each function, class, method and constant of a file, with its first and last offset."""
     text = sources()[file]
-    starts = [0, *(offset + 1 for offset, char in enumerate(text) if char == "\n")]
+    starts = [0, *(match.end() for match in re.finditer("\n", text))]
 
     def walk(body: list[ast.stmt], prefix: str) -> Iterator[tuple[str, int, int]]:
         for node in body:
@@ -88,6 +88,20 @@ def mutated(mutant: Mutant) -> dict[str, str]:
         text = changed.get(file, sources()[file])
         changed[file] = text[:offset] + edit.new + text[offset + len(edit.old) :]
     return changed
+
+
+def differ_only_in_bodies(first: str, second: str) -> bool:
+    """Returns whether two sources are the same apart from the bodies of their functions and methods."""
+
+    def outline(body: list[ast.stmt]) -> Iterator[str]:
+        for node in body:
+            if isinstance(node, ast.ClassDef):
+                yield from outline(node.body)
+            if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+                node.body = []
+            yield ast.dump(node)
+
+    return list(outline(ast.parse(first).body)) == list(outline(ast.parse(second).body))
 
 
 def fingerprint(mutant: Mutant) -> str:

@@ -1,7 +1,7 @@
-"""Takes each safeguard out in turn, in a copy of the package, and runs the tests that must notice.
+"""Takes each safeguard out in turn, and runs the tests that must notice.
 
 Only those mutants run whose code or tests have changed since their tests last caught them, unless mutants are
-named. The exit code is 1 if a mutant survives, or if the tests fail with every safeguard in place.
+named. The exit code is 1 unless each of them is caught.
 """
 
 import argparse
@@ -10,41 +10,47 @@ import json
 import os
 import sys
 import time
+from functools import cache
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tests", "deploy")]
 
 from catalogue import MUTANTS
 from forks import Outcome, run_tests
-from locate import ROOT, find_test, fingerprint, mutated
+from locate import ROOT, differ_only_in_bodies, find_test, fingerprint, mutated, sources
 from long.inputs import CAUGHT_MUTANTS_FILE
 from long.runner import write_records
 from safeguard import Mutant
 
-TIME_LIMIT_S = 180
-#: The limit for the tests of all mutants in one run.
-TIME_LIMIT_OF_ALL_S = 1800
 _CAUGHT_FILE = ROOT / CAUGHT_MUTANTS_FILE
 
 
-def run_without_safeguard(mutant: Mutant) -> Outcome:
-    """Runs a mutant's tests until one of them fails."""
-    return run_tests(mutated(mutant), ["-x", *map(find_test, mutant.tests)], TIME_LIMIT_S)
+@cache
+def run_with_all_safeguards(test: str, *, imports_copy: bool) -> Outcome:
+    """Runs a test on the unchanged package. A test that fails there would seem to catch any mutant."""
+    return run_tests({}, [test], imports_copy=imports_copy)
 
 
-def run_with_all_safeguards(mutants: list[Mutant], jobs: int) -> Outcome:
-    """Runs the mutants' tests on an unchanged copy. A test that fails there would seem to catch any mutant."""
-    tests = sorted({find_test(test) for mutant in mutants for test in mutant.tests})
-    workers = ["-n", str(min(jobs, len(tests) - 1)), "--dist", "loadgroup"]
-    return run_tests({}, [*workers, *tests], TIME_LIMIT_OF_ALL_S)
-
-
-def verdict_of(outcome: Outcome) -> str:
-    """Returns the test that has caught a mutant, or why no test has."""
-    if outcome.failed_tests:
-        return outcome.failed_tests[0].removeprefix("tests/")
-    last_line = outcome.output.strip().rpartition("\n")[2]
-    return "SURVIVED" if outcome.has_passed else f"INCONCLUSIVE: {last_line}"
+def judge(mutant: Mutant) -> tuple[bool, str]:
+    """Returns whether a mutant is caught, and the test that has caught the mutant or why no test has."""
+    changed, tests = mutated(mutant), [find_test(test) for test in mutant.tests]
+    imports_copy = not all(differ_only_in_bodies(sources()[file], source) for file, source in changed.items())
+    outcome = run_tests(changed, tests, imports_copy=imports_copy)
+    if outcome.has_passed and not imports_copy:
+        # New code for a loaded function comes too late if an import calls the function.
+        imports_copy = True
+        outcome = run_tests(changed, tests, imports_copy=imports_copy)
+    if outcome.has_passed:
+        return False, "SURVIVED"
+    if outcome.failure is None:
+        return False, f"INCONCLUSIVE: no test has failed:\n{outcome.output}"
+    failure = f"{outcome.failure.test.removeprefix('tests/')}: {outcome.failure.error}"
+    if outcome.failure.is_doubtful:
+        return False, f"INCONCLUSIVE: the machine is busy or the mutant is out of date: {failure}"
+    unchanged = run_with_all_safeguards(outcome.failure.test, imports_copy=imports_copy)
+    if not unchanged.has_passed:
+        return False, f"INCONCLUSIVE: the test fails with every safeguard in place:\n{unchanged.output}"
+    return True, failure
 
 
 def main() -> int:
@@ -56,24 +62,20 @@ def main() -> int:
     known = {mutant.name: mutant for mutant in MUTANTS}
     if unknown := [name for name in given.names if name not in known]:
         parser.error(f"there is no mutant {', '.join(unknown)}: tests/mutants/of_*.py list the mutants")
-    fingerprints = {name: fingerprint(mutant) for name, mutant in known.items()}
-    caught = dict(json.loads(_CAUGHT_FILE.read_text()).items() & fingerprints.items())
-    chosen = [known[name] for name in given.names or known if given.names or name not in caught]
+    fingerprints = {name: fingerprint(known[name]) for name in given.names or known}
+    caught = {name: hashed for name, hashed in json.loads(_CAUGHT_FILE.read_text()).items() if name in known}
+    chosen = [known[name] for name in fingerprints if given.names or caught.get(name) != fingerprints[name]]
     print(f"{len(chosen)} of {len(known)} mutants to run", flush=True)
     if not chosen:
         return 0
     began_s = time.monotonic()
     # The loaded process and its forks inherit these variables.
     os.environ.update(PYTHONDONTWRITEBYTECODE="", PYTHONHASHSEED="0")
-    unchanged = run_with_all_safeguards(chosen, given.jobs)
-    if not unchanged.has_passed:
-        print(f"The tests fail with every safeguard in place:\n{unchanged.output}")
-        return 1
     with concurrent.futures.ThreadPoolExecutor(given.jobs) as pool:
-        for mutant, outcome in zip(chosen, pool.map(run_without_safeguard, chosen), strict=True):
-            print(f"{mutant.name:38} {verdict_of(outcome)}", flush=True)
+        for mutant, (is_caught, verdict) in zip(chosen, pool.map(judge, chosen), strict=True):
+            print(f"{mutant.name:38} {verdict}", flush=True)
             caught.pop(mutant.name, None)
-            if outcome.failed_tests:
+            if is_caught:
                 caught[mutant.name] = fingerprints[mutant.name]
             # An interrupted run keeps what it has found.
             write_records(_CAUGHT_FILE, caught)

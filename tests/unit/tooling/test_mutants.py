@@ -1,5 +1,6 @@
 """The list of safeguards is up to date: each stands in the code, and its tests exist."""
 
+import subprocess
 import sys
 from pathlib import Path
 
@@ -9,7 +10,17 @@ TESTS = Path(__file__).parents[2]
 sys.path.insert(0, str(TESTS / "mutants"))
 
 from catalogue import MUTANTS  # noqa: E402
-from locate import definitions, find_code, find_test, fingerprint, mutated, sources, without_other_tests  # noqa: E402
+from forks import is_doubtful  # noqa: E402
+from locate import (  # noqa: E402
+    definitions,
+    differ_only_in_bodies,
+    find_code,
+    find_test,
+    fingerprint,
+    mutated,
+    sources,
+    without_other_tests,
+)
 from safeguard import Mutant  # noqa: E402
 
 
@@ -46,3 +57,29 @@ def test_a_test_depends_on_the_helpers_of_its_file_and_not_on_the_other_tests() 
     text = f"import os\n{helper}\n{other}\n{own}"
     assert without_other_tests(text, "test_own") == helper + own
     assert without_other_tests(text, "") == helper + other + own
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_in_body"),
+    [
+        ("pass", "return", True),
+        ("MOST = 1", "MOST = 2", False),
+        ("size=3", "size=4", False),
+        ("@cache", "", False),
+    ],
+)
+def test_only_a_change_in_a_body_can_be_made_to_a_loaded_function(old: str, new: str, is_in_body: bool) -> None:
+    source = "class Log:\n    MOST = 1\n    @cache\n    def cut(self, size=3):\n        pass\n"
+    assert differ_only_in_bodies(source, source.replace(old, new)) == is_in_body
+
+
+@pytest.mark.parametrize(("crowd", "is_busy"), [(1, False), (10, True)])
+def test_neither_a_time_limit_on_a_busy_machine_nor_a_missing_name_catches_a_mutant(
+    monkeypatch: pytest.MonkeyPatch, crowd: int, is_busy: bool
+) -> None:
+    monkeypatch.setattr("forks.crowd", lambda: crowd)
+    assert is_doubtful(TimeoutError(), is_overdue=False) == is_busy
+    assert is_doubtful(subprocess.TimeoutExpired("docker", 1), is_overdue=False) == is_busy
+    assert is_doubtful(AssertionError(), is_overdue=True) == is_busy
+    assert not is_doubtful(AssertionError(), is_overdue=False)
+    assert is_doubtful(NameError(), is_overdue=False)
