@@ -34,7 +34,9 @@ def run_with_all_safeguards(test: str, *, imports_copy: bool) -> Outcome:
 def judge(mutant: Mutant) -> tuple[bool, str]:
     """Returns whether a mutant is caught, and the test that has caught the mutant or why no test has."""
     changed, tests = mutated(mutant), [find_test(test) for test in mutant.tests]
-    imports_copy = not all(differ_only_in_bodies(sources()[file], source) for file, source in changed.items())
+    is_in_bodies = all(differ_only_in_bodies(sources()[file], source) for file, source in changed.items())
+    # Not each function can get new code, and a mutant must not run with only some of its edits.
+    imports_copy = len(mutant.edits) > 1 or not is_in_bodies
     outcome = run_tests(changed, tests, imports_copy=imports_copy)
     if outcome.has_passed and not imports_copy:
         # New code for a loaded function comes too late if an import calls the function.
