@@ -166,6 +166,12 @@ class Swarm:
         shown = "{{.Status.State}} {{if .ManagerStatus}}{{.ManagerStatus.Reachability}}{{end}}"
         return self.lab.sh(asked, "pyswarm", "node", "inspect", host, "-f", shown, check=False).stdout.split()
 
+    def leader(self) -> str:
+        """Returns the host whose manager leads."""
+        listed = self.lab.sh("h1", "pyswarm", "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}").stdout
+        (host,) = (line.split()[0] for line in listed.splitlines() if line.endswith("Leader"))
+        return host
+
     def _answers_over_ipv6(self, host: str) -> bool:
         request = ("curl", "-gsf", "-m", "3", "--noproxy", "*", "http://[::1]:8080/")
         return self.lab.sh(host, *request, check=False).returncode == 0
@@ -191,7 +197,11 @@ def test_three_managers_are_upgraded_and_no_request_fails() -> None:
         for host in ("h1", "h2"):
             swarm.replace(host)
             swarm.learn(host)
-        # The deployments must store nothing that the previous release cannot read.
+        # The restarts have usually left the previous release in the lead. This release has to lead while it
+        # deploys, and must then store nothing that the previous release cannot read.
+        with PREVIOUS.daemons():
+            swarm.replace("h3")
+        assert swarm.leader() != "h3"
         swarm.deploy_twice("mixed")
         with PREVIOUS.daemons():
             swarm.replace("h2")
