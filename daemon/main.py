@@ -38,7 +38,7 @@ from pyswarm.daemon.membership.preflight import check_root
 from pyswarm.daemon.metricsserver import MetricsServer
 from pyswarm.daemon.options import DaemonOptions, parse_args
 from pyswarm.daemon.state import Folders
-from pyswarm.overlay.api import remove_saved_rules
+from pyswarm.overlay.api import HOST_LISTINGS, remove_saved_rules
 
 log = get_logger("daemon")
 _READY_POLL_S = 0.05
@@ -102,6 +102,7 @@ async def _serve(options: DaemonOptions, folders: Folders, failures: HostFailure
         failures.stop_requested()
 
     collect_regularly()
+    HOST_LISTINGS.begin()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, request_stop)

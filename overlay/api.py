@@ -43,6 +43,7 @@ from pyswarm.overlay.isolation.saved import SavedRefusals
 from pyswarm.overlay.linux.address import own_addrs
 from pyswarm.overlay.linux.container_sockets import AcceptQueues, accept_queues
 from pyswarm.overlay.linux.netns import entered
+from pyswarm.overlay.linux.rule_listings import HOST_LISTINGS
 from pyswarm.overlay.linux.tcp_sockets import tcp_listeners
 from pyswarm.overlay.parts import OverlayParts
 from pyswarm.overlay.proxy.process import proxy_runs
@@ -59,6 +60,7 @@ from pyswarm.overlay.wireguard.service import TunnelPaths
 
 __all__ = [
     "EGRESS_DEVICE",
+    "HOST_LISTINGS",
     "PROXY_UID",
     "RELAY_UID",
     "RESOLVER_ADDR",

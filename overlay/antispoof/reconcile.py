@@ -14,6 +14,7 @@ from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
 from pyswarm.overlay.linux.nftmessages import TableSocket
 from pyswarm.overlay.linux.rtnetlink import RouteSocket
+from pyswarm.overlay.linux.rule_listings import HOST_LISTINGS
 from pyswarm.overlay.linux.table_reconciler import TableReconciler
 from pyswarm.overlay.types.names import EGRESS_BRIDGES
 
@@ -184,7 +185,8 @@ class PortReconciler:
         return self._table.damage
 
     def _set_lease(self, *, is_held: bool) -> None:
-        with suppress(OSError):  # there is no table, which the passes repair or report
+        # After an OSError there is no table, which the passes repair or report. No comparison reads the lease.
+        with suppress(OSError), HOST_LISTINGS.kept_through_transaction():
             self._commit(kernel.lease_change(is_held=is_held))
 
     def _commit(self, batch: bytes) -> None:

@@ -113,6 +113,9 @@ def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
         # only the leader writes, from one Python thread, and each manager shares one watch among its workers.
         "GOMAXPROCS=1",
         ALLOW_ARM,
+        # While etcd handles a message, Go's monitor thread sleeps for 20 microseconds at a time. A timer slack of
+        # 5 ms lengthens these sleeps, and joins etcd's many timers into fewer wake-ups. Writes wait for no timer.
+        *("sh", "-c", '{ echo 5000000 >/proc/self/timerslack_ns; } 2>/dev/null; exec "$@"', "sh"),
         *("setpriv", "--pdeathsig", "KILL", "--", config.program),
         f"--name={config.node_id}",
         f"--data-dir={config.data_dir}",

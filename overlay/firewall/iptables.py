@@ -22,12 +22,16 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterable, Sequence
+from functools import partial
+from pathlib import Path
 
+from pyswarm.common.system import strict_path
 from pyswarm.common.system.programs import run_blocking
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.firewall.iptables_text import SavedTable, lines_of, listed_table, tables_in
 from pyswarm.overlay.firewall.rules import MESH_ENTRY_RULE
+from pyswarm.overlay.linux.rule_listings import HOST_LISTINGS
 from pyswarm.overlay.types.names import DEVICE, ENCRYPTED_DEVICE
 
 CHAIN = "DOCKER-USER"
@@ -45,6 +49,7 @@ _PROGRAM = "iptables"
 _ATTEMPTS = 5
 _TIMEOUT_S = 20.0
 _MAX_REASON_CHARS = 200
+_LEGACY_TABLE_NAMES = tuple(Path(f"/proc/thread-self/net/{family}_tables_names") for family in ("ip", "ip6"))
 _LOCKED = 4  # The exit code of iptables while another program holds its lock.
 
 
@@ -132,7 +137,7 @@ def saved_rules(program: str = _PROGRAM) -> str:
     """
     if shutil.which(f"{program}-save") is None:
         return ""
-    done = _run(f"{program}-save")
+    done = _read(f"{program}-save")
     if done.returncode:
         raise OverlayError(f"the host's rules cannot be read: {_reason(done)}")
     return done.stdout
@@ -174,7 +179,7 @@ def is_unreadable(table: str, program: str = _PROGRAM) -> bool:
     """
     if shutil.which(f"{program}-save") is None:
         return False
-    done = _run(f"{program}-save", "-t", table)
+    done = _read(f"{program}-save", "-t", table)
     return _incompatible(table) in done.stdout or "Parsing nftables rule failed" in done.stderr
 
 
@@ -210,7 +215,7 @@ def _listed(*arguments: str, program: str = _PROGRAM) -> list[str]:
     Raises OverlayError if the program cannot be run, times out or is killed. Also raises it while another program
     keeps the rules locked, as an unread chain must not be taken for an empty one.
     """
-    done = _run(program, *arguments)
+    done = _read(program, *arguments)
     if done.returncode == _LOCKED or done.returncode < 0:
         raise OverlayError(f"the host's rules cannot be read: {_reason(done)}")
     return lines_of(done.stdout)
@@ -219,6 +224,22 @@ def _listed(*arguments: str, program: str = _PROGRAM) -> list[str]:
 def _reason(done: "subprocess.CompletedProcess[str]") -> str:
     """Returns in one line why a run of iptables has failed."""
     return one_line(done.stderr, _MAX_REASON_CHARS) or f"it has ended with exit code {done.returncode}"
+
+
+def _read(program: str, *arguments: str) -> "subprocess.CompletedProcess[str]":
+    """Runs a command that only lists rules, or returns its last result if the rules have not changed since."""
+    run = partial(_run, program, *arguments)
+    if _may_have_legacy_tables():
+        return run()
+    return HOST_LISTINGS.listed((program, *arguments), run, lambda done: not done.returncode)
+
+
+def _may_have_legacy_tables() -> bool:
+    """Returns whether the host may have tables of ``iptables-legacy``, whose changes the kernel does not count."""
+    try:
+        return any(strict_path.exists(names) and names.read_bytes() for names in _LEGACY_TABLE_NAMES)
+    except OSError:
+        return True
 
 
 def _run(program: str, *arguments: str, stdin: str = "") -> "subprocess.CompletedProcess[str]":

@@ -13,6 +13,11 @@ _OWN = "/proc/thread-self/ns/net"
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
+def present_namespace() -> int:
+    """Returns the inode that identifies the calling thread's network namespace. Raises OSError."""
+    return os.stat(_OWN).st_ino
+
+
 @contextmanager
 def entered(path: str) -> Iterator[None]:
     """Moves the calling thread, and no other, into the network namespace at ``path`` (``/proc/PID/ns/net``) for

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pyswarm.common.types import Finding
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.nft import Nft
+from pyswarm.overlay.linux.rule_listings import HOST_LISTINGS
 from pyswarm.overlay.types import nftables as tables
 from pyswarm.overlay.types.findings import listing_findings
 from pyswarm.overlay.types.nftables import NftTable
@@ -147,6 +148,7 @@ class TableReconciler:
         """Returns the table as ``nft list table`` prints it, or None if listing fails, as when the table does not
         exist.
         """
+        command = f"list table {self._ref}"
         with contextlib.suppress(OverlayError):
-            return nft.run(f"list table {self._ref}")
+            return HOST_LISTINGS.listed((command,), lambda: nft.run(command))
         return None

@@ -169,7 +169,7 @@ def test_the_command_line_of_etcd_has_all_settings() -> None:
     )
     argv = etcd_argv(config, (3, 4))
     assert argv[:5] == ["env", "NO_PROXY=*", "GOGC=25", "GOMAXPROCS=1", "ETCD_UNSUPPORTED_ARCH=arm64"]
-    assert argv[5:10] == ["setpriv", "--pdeathsig", "KILL", "--", "etcd"]
+    assert argv[9:14] == ["setpriv", "--pdeathsig", "KILL", "--", "etcd"]
     for flag in (
         "--listen-client-urls=https://10.0.0.1:2379",
         "--listen-peer-urls=https://10.0.0.1:2380",

@@ -1,0 +1,79 @@
+"""Reuses listings of the host's firewall rules for as long as the kernel's ruleset is the same. The regular
+comparisons with the kernel then cost an idle host almost nothing.
+
+The kernel counts the nftables transactions of a network namespace, including those of ``iptables-nft``. This count
+is the *generation*. It does not cover legacy tables, counters, or the elements of sets that packets fill or that
+expire.
+"""
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, TypeVar, cast
+
+from pyswarm.overlay.linux.netns import present_namespace
+from pyswarm.overlay.linux.nftmessages import TableSocket, next_nft_generation
+
+T = TypeVar("T")
+
+
+class RuleListings:
+    """The listings of the rules in one network namespace. Nothing is reused until `begin`. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._namespace: int | None = None
+        #: The socket stays open, as closing it waits some 10 ms for the kernel.
+        self._socket: TableSocket | None = None
+        self._generation: int | None = None
+        self._listings: dict[tuple[str, ...], Any] = {}
+
+    def begin(self) -> None:
+        """Begins to reuse the listings of the calling thread's network namespace."""
+        self._namespace = present_namespace()
+
+    def listed(
+        self, command: tuple[str, ...], read: Callable[[], T], is_complete: Callable[[T], bool] = lambda _: True
+    ) -> T:
+        """Returns what ``read`` returns, or has returned for this ``command`` since the ruleset last changed. A
+        result is reused only if it ``is_complete``.
+        """
+        with self._lock:
+            listings = self._current()
+        if command in listings:
+            return cast(T, listings[command])
+        # If the ruleset changes during the reading, this dictionary is not used again.
+        if is_complete(result := read()):
+            listings[command] = result
+        return result
+
+    @contextmanager
+    def kept_through_transaction(self) -> Iterator[None]:
+        """Keeps the listings although the block commits one transaction, unless a further one came meanwhile."""
+        with self._lock:
+            before = self._ask_generation()
+            yield
+            if before is not None and before == self._generation:
+                after = next_nft_generation(before)
+                if self._ask_generation() == after:
+                    self._generation = after
+
+    def _current(self) -> dict[tuple[str, ...], Any]:
+        """Returns the listings of the present generation. The dictionary is a new one if that is not known."""
+        if (generation := self._ask_generation()) is None:
+            return {}
+        if generation != self._generation:
+            self._generation, self._listings = generation, {}
+        return self._listings
+
+    def _ask_generation(self) -> int | None:
+        """Returns the kernel's generation, or None if it does not answer or the thread is in another namespace."""
+        with suppress(OSError):
+            if self._namespace == present_namespace():
+                self._socket = self._socket or TableSocket()
+                return self._socket.nft_generation()
+        return None
+
+
+#: The listings of the host's own namespace. The daemon calls `RuleListings.begin` at its start.
+HOST_LISTINGS = RuleListings()
