@@ -18,10 +18,8 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
 import clients  # noqa: E402 - the folders above are not packages
-import images  # noqa: E402
 import mesh  # noqa: E402
 import names  # noqa: E402 - the folders above are not packages
-import shells  # noqa: E402
 import traffic  # noqa: E402
 from servicebench.floor import DirectContainers  # noqa: E402
 from servicebench.lost import lose_worker  # noqa: E402
@@ -131,8 +129,6 @@ def main() -> None:
             "failover",
             "lost",
             "resources",
-            "shells",
-            "images",
             "clients",
         ),
     )
@@ -151,8 +147,6 @@ def main() -> None:
             "names": lambda: names.bench_names(cluster, NETWORK, args.repeat),
             "vip": lambda: names.bench_vip(cluster, NETWORK, args.repeat),
             "mesh": lambda: mesh.bench_mesh(cluster, args.repeat),
-            "shells": lambda: shells.bench_shells(cluster, args.repeat),
-            "images": lambda: images.bench_images(cluster, args.repeat),
             "clients": lambda: clients.bench_clients(cluster, args.repeat),
             "failover": lambda: bench_failover(cluster, args.repeat),
             "lost": lambda: bench_lost_worker(cluster),

@@ -26,7 +26,10 @@ from servicebench.false_alarms import bench_leader_lost, bench_paused  # noqa: E
 from servicebench.growth import bench_growth  # noqa: E402
 from servicebench.heartbeats import bench_heartbeats  # noqa: E402
 from servicebench.idle import bench_idle  # noqa: E402
+from servicebench.images import bench_images  # noqa: E402
+from servicebench.join import bench_join  # noqa: E402
 from servicebench.lost import bench_firewall, bench_lost  # noqa: E402
+from servicebench.remote import bench_remote  # noqa: E402
 from servicebench.rotate import bench_rotate, bench_traffic  # noqa: E402
 from servicebench.systems import ENCRYPTED, SYSTEMS, cluster_of, order_of_round  # noqa: E402
 from servicebench.table import SampleTable  # noqa: E402
@@ -47,6 +50,9 @@ ON_SEVERAL_HOSTS: dict[str, Part] = {
     "rotate": bench_rotate,
     "traffic": bench_traffic,
     "create": bench_create,
+    "remote": bench_remote,
+    "images": bench_images,
+    "join": bench_join,
     "lost": bench_lost,
     "firewall": bench_firewall,
     "paused": bench_paused,

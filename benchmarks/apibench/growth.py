@@ -7,13 +7,14 @@ from functools import partial
 from pathlib import Path
 
 from figures_page import quantity
-from servicebench.operations import IMAGE, remove_service
+from servicebench.operations import IMAGE, SLEEPER, remove_service
 from servicebench.table import SampleTable
 
 from apibench.logs import start_talker
 from apibench.rig import Rig
 
-_SERVICES_PER_SAVED_LOG = 5
+#: The commands that need containers get a fifth as many services or tasks.
+_SERVICES_PER_RUNNING_SERVICE = 5
 _SAVED_LINES = 1_000
 _DEPLOY = "stack deploy --detach --resolve-image never -c"
 
@@ -50,7 +51,10 @@ def bench_growth(rig: Rig, services: int) -> SampleTable:
     for system in rig.clusters:
         _command_s(rig, f"stack rm {stack}", system)
         rig.settle(system)
-    _bench_saved_logs(rig, table, max(1, services // _SERVICES_PER_SAVED_LOG))
+    _bench_swarm_file(rig, table, services)
+    fewer = max(1, services // _SERVICES_PER_RUNNING_SERVICE)
+    _bench_running_stack(rig, table, fewer)
+    _bench_saved_logs(rig, table, fewer)
     return table
 
 
@@ -70,11 +74,55 @@ def _command_s(rig: Rig, command: str, system: str) -> float:
     return rig.command_s(system, *command.split())
 
 
-def _write_stack_file(folder: Path, services: int, revision: int) -> Path:
-    service = {"image": IMAGE, "environment": {"REVISION": str(revision)}, "deploy": {"replicas": 0}}
+def _write_stack_file(folder: Path, services: int, revision: int, **more: object) -> Path:
+    service = {"image": IMAGE, "environment": {"REVISION": str(revision)}, "deploy": {"replicas": 0}, **more}
     file = folder / f"{revision}.yaml"
     file.write_text(json.dumps({"version": "3.8", "services": {f"app{n}": service for n in range(services)}}))
     return file
+
+
+def _bench_swarm_file(rig: Rig, table: SampleTable, services: int) -> None:
+    """Times the commands for a swarm file with so many services without tasks."""
+    names = [f"plain{number}" for number in range(services)]
+    with tempfile.TemporaryDirectory() as folder:
+        files = [Path(folder, f"{revision}.yaml") for revision in (1, 2)]
+        for file in files:
+            service = {"Image": IMAGE, "Replicas": 0, "Env": {"REVISION": file.stem}}
+            file.write_text(json.dumps({"services": dict.fromkeys(names, service)}))
+        next_files = itertools.cycle(files)
+
+        def apply_s(system: str) -> float:
+            return _command_s(rig, f"swarm apply --force {next(next_files)}", system)
+
+        rig.compare(table, "`swarm apply` that changes all services", apply_s, ["pyswarm"], is_change=True)
+        rig.compare(table, "`swarm export`", partial(_command_s, rig, "swarm export"), ["pyswarm"])
+        diff_s = partial(_command_s, rig, f"swarm diff {next(next_files)}")
+        rig.compare(table, "`swarm diff` of all services", diff_s, ["pyswarm"])
+    rig.command_s("pyswarm", "service", "rm", *names)
+
+
+def _bench_running_stack(rig: Rig, table: SampleTable, services: int) -> None:
+    """Times the commands for a stack of so many services, each with a canary and a stable replica."""
+    stack, revisions = f"running{services}", itertools.count()
+    deploy = {"replicas": 2, "labels": {"pyswarm.update.canary": "1"}, "update_config": {"monitor": "1ms"}}
+    command = [word.replace("$", "$$") for word in SLEEPER]
+    with tempfile.TemporaryDirectory() as folder:
+
+        def deploy_next() -> None:
+            file = _write_stack_file(Path(folder), services, next(revisions), deploy=deploy, command=command)
+            _command_s(rig, f"stack deploy --detach=false --resolve-image never -c {file} {stack}", "pyswarm")
+
+        def promote_s(system: str) -> float:
+            deploy_next()
+            rig.settle(system)
+            return _command_s(rig, f"stack promote --detach {stack}", system)
+
+        deploy_next()
+        rig.compare(table, "`stack promote --detach`", promote_s, ["pyswarm"], is_change=True)
+    for verb in ("logs", "images", "top"):
+        rig.compare(table, f"`stack {verb}`", partial(_command_s, rig, f"stack {verb} {stack}"), ["pyswarm"])
+    rig.compare(table, "`stack exec`", partial(_command_s, rig, f"stack exec -T {stack} app0 true"), ["pyswarm"])
+    _command_s(rig, f"stack rm --detach=false {stack}", "pyswarm")
 
 
 def _bench_saved_logs(rig: Rig, table: SampleTable, tasks: int) -> None:

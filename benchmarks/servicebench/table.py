@@ -7,7 +7,12 @@ from typing import Self
 from figures_page import RELEASE, quantity
 from storebench.figures import log
 
-_TITLES = {"pyswarm": f"pyswarm {RELEASE}", "swarm": "Docker Swarm", "engines": "Engines alone"}
+_TITLES = {
+    "pyswarm": f"pyswarm {RELEASE}",
+    "swarm": "Docker Swarm",
+    "engines": "Engines alone",
+    "registry": "Local registry",
+}
 
 
 class SampleTable:
