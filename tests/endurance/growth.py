@@ -74,7 +74,18 @@ def faults(samples: Sequence[Sample], rules: Sequence[Rule] = RULES) -> Iterator
             if max(values) > rule.bound:
                 yield f"{figure} on {host} reached {max(values):g}, above its bound of {rule.bound:g}"
         elif len(values) >= MIN_SAMPLES and keeps_growing(lows := _lows(settled(values)), rule.noise):
+            if _is_level_in_total([sample.get(figure, {}) for sample in samples], rule.noise):
+                continue
             yield f"{figure} on {host} keeps growing: {', '.join(f'{low:g}' for low in lows)}"
+
+
+def _is_level_in_total(by_host: Sequence[Mapping[str, float]], noise: float) -> bool:
+    """Returns whether a figure's sum over all hosts has stayed level. Tasks take their rules, devices and files
+    from one host to another, and that is no leak.
+    """
+    hosts = {host for values in by_host for host in values}
+    totals = [sum(values.values()) for values in by_host if values.keys() == hosts]
+    return len(totals) >= MIN_SAMPLES and not keeps_growing(_lows(settled(totals)), noise)
 
 
 def are_enough(samples: Sequence[Sample]) -> bool:
