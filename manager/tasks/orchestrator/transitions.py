@@ -2,7 +2,8 @@
 status. Pure. ``plan_update.py`` advances the update between changes.
 
 - A change makes the current spec the previous spec, the target of a rollback, and lets a new update begin.
-- Scaling and relabelling do not affect an update that is under way or paused.
+- Scaling and relabelling do not affect an update that is under way or paused. But the rollback of a stack or
+  project always ends a pause.
 - A spec that is not yet known to work (``trial.py``) does not become the previous spec by a change that brings no
   new version. A restart keeps the previous spec too, unless its failure would be rolled back.
 - An automatic rollback leaves no previous spec.
@@ -73,7 +74,8 @@ def after_change(
         return replace(changed, previous_spec=None, previous_pull_auth=GivenAuth(), previous_dependencies_met=None)
     if trigger is Trigger.ROLLBACK:
         return changed if service.canaries is None else _with_previous(changed, service, spec)
-    if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service):
+    ends_pause = trigger is Trigger.DEPLOYMENT_ROLLBACK and is_halted(service)
+    if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service) and not ends_pause:
         changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
     if service.canaries is not None and previous is not None:
         stable = _stable_spec_after(previous, present, spec, kind, stable_versions or {})
