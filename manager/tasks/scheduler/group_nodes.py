@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from pyswarm.common.causes import Caused, TaskCause
 from pyswarm.common.docker.labels import PORT_HOST_LABEL, PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.sidecars import owner_name
 from pyswarm.common.services.traefik_links import is_proxy
 from pyswarm.common.text import abridged
@@ -208,7 +209,7 @@ def _undeployed_names(group: Group) -> list[str]:
     """Returns the names of the services that the specs of a group announce in ``placed_with`` as about to share
     its volumes, but that are not in the group yet.
     """
-    specs = [service.spec for service in group.services.values()]
+    specs = [versions_of(group.services[slot.service_id]).for_slot(slot.number).spec for slot in group.slots]
     return sorted({name for spec in specs for name in spec.pyswarm.placed_with} - {spec.name for spec in specs})
 
 
