@@ -373,10 +373,17 @@ class VersionWalk:
             self._former = former if after["Spec"] != before["Spec"] else None
 
     def promote(self) -> None:
+        had_room = self._has_room()
         if self._rng.random() < 0.5:
             result = self.clients.run_for_stack("promote")
         else:
             result = self.clients.run("service", "promote", WEB)
+        if not had_room and self._update_state().startswith("rollback"):
+            # The update has passed its deadline while a replica found no host.
+            self._world.wait(_SETTLE_S)
+            state = self._history()[-1]["State"]
+            self._fail(*rules.exit_code(result.is_ok, must_succeed=False, has_failed=True, state=state))
+            return
         former = self._good
         self._finish(result, self._pending)
         self._former = former
