@@ -3,7 +3,7 @@
 Left out are updates that change nothing, the services of ``compose run``, and swarm-cronjob's runs.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pyswarm.common.docker.labels import CRONJOB_ENABLE_LABEL, CRONJOB_SCALEDOWN_LABEL, ONE_OFF_LABEL
 from pyswarm.common.docker.secret_versions import split_name
@@ -49,6 +49,8 @@ def _entry_of(
         return
     stack = stack_of(obj, tx.view)
     deployment = _announced(tx, stack, user)
+    if deployment is None and new is None and isinstance(old, Service):
+        deployment = _rollback_that_removes(history_of(tx.view, stack), old, user)
     yield TimelineEntry(
         id=f"{obj.id}/{tx.view.index}",
         kind=TimelineKind.CHANGE,
@@ -83,3 +85,14 @@ def _announced(tx: Transaction, stack: str, user: str) -> Deployment | None:
     """Returns the deployment that the user's client is applying to the stack, or None."""
     deployment = history_of(tx.view, stack)[-1] if is_announced(tx.view, stack, tx.now) else None
     return deployment if deployment is not None and deployment.user == user else None
+
+
+def _rollback_that_removes(history: Sequence[Deployment], service: Service, user: str) -> Deployment | None:
+    """Returns the newest deployment if it is the user's rollback to a deployment without this service. A rollback
+    removes such services last, once its other services are up.
+    """
+    if not history or history[-1].user != user:
+        return None
+    targets = (deployment for deployment in history if deployment.number == history[-1].note.rollback_to)
+    is_added = any(all(spec.name != service.spec.name for spec in target.spec.services) for target in targets)
+    return history[-1] if is_added else None

@@ -444,8 +444,6 @@ class VersionWalk:
         entry = self._history()[-1]
         if entry["Number"] > history[-1]["Number"] and self._specs() != specs:
             lines = [line for line in self.clients.get("/pyswarm/timeline") if line["Stack"] == "app"]
-            # A service that the rollback removes once the others are up can get a line of its own.
-            lines = [line for line in lines if line["Text"] != "Removed"]
             texts = [line["Text"] for line in lines if line["Kind"] in ("change", "deployment")]
             self._fail(*rules.called_rollback(entry, number, texts[-1]))
         self._check_rollback(self._deployed[number], abandoned, SERVERS, result)
