@@ -38,7 +38,7 @@ from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.allocator.ingress import uses_mesh
 from pyswarm.manager.resources.fileversions.following import Versions, followed, with_versions
 from pyswarm.manager.tasks.orchestrator.change_kinds import ChangeKind, classify_change
-from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of, is_clean
+from pyswarm.manager.tasks.orchestrator.dirty import domain_port_of, has_other_ports, is_clean
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted, is_unfinished, started
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 from pyswarm.manager.tasks.orchestrator.version_watch import is_watched
@@ -206,8 +206,15 @@ def _earlier_canaries(service: Service, wanted: Sequence[Task]) -> Canaries | No
         same_build = (task for task in wanted if task.is_serving and task.image_key == spec.pyswarm.image_key)
         return [task for task in same_build if means_same(without_volumes(task.spec), spec.task_template)]
 
-    old = serving_with(service.previous_spec) if service.previous_spec is not None else []
-    if not old or len(old) < len(serving_with(service.spec)):
+    if service.previous_spec is None:
+        return None
+    old, new = serving_with(service.previous_spec), serving_with(service.spec)
+    if set(ports_of(service.previous_spec)) != set(ports_of(service.spec)):
+        # The two specs may have the same template.
+        newest = versions_of(service).newest
+        old = [task for task in old if has_other_ports(newest, task)]
+        new = [task for task in new if not has_other_ports(newest, task)]
+    if not old or len(old) < len(new):
         return None
     task = min(old, key=lambda task: task.spec_version)
     return Canaries(
