@@ -12,10 +12,13 @@ from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
 
+from msgspec import convert
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import REBOOT_LABEL
 from pyswarm.common.errors import Unavailable
+from pyswarm.common.services.meaning import means_same
+from pyswarm.common.services.published_ports import ports_of
 from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
@@ -411,7 +414,7 @@ class VersionWalk:
         # A rollback that would only remove a restriction, or only change the number of canaries, is refused. The
         # service must then be as good as back.
         reasons = ("a rollback never removes", "a rollback keeps the number of canaries")
-        is_refused = not (result.is_ok or had_canaries) and any(reason in result.output for reason in reasons)
+        is_refused = result.is_ok is False and not had_canaries and any(text in result.output for text in reasons)
         target = self._good if self._pending else self._former
         self._check_rollback(target, abandoned, [WEB], None if is_refused else result)
         if not had_canaries or self._rng.random() >= 0.4:
@@ -475,6 +478,10 @@ class VersionWalk:
         replicas = spec["Mode"].get("Replicated", {}).get("Replicas", 0)
         release = target.release._replace(canaries=canaries, replicas=replicas)
         if result is None:
+            stored, undone = self.stored_spec(), convert(abandoned, ServiceSpec)
+            if means_same(stored.task_template, undone.task_template) and ports_of(stored) == ports_of(undone):
+                # The release had only restricted its ports, which a rollback keeps. So all replicas run it now.
+                self._unpromoted.discard(self._history()[-1]["Number"])
             self._accept(release)
         else:
             self._finish(result, release)
