@@ -257,7 +257,11 @@ class Applier:
             snapshot = SnapshotInfo(self.applied_index, self._applied_term, self._members)
             serialise = self._machine.snapshot()
             loop = asyncio.get_running_loop()
-            self._saving = loop.run_in_executor(self._executor, self._save, snapshot, serialise)
+            try:
+                self._saving = loop.run_in_executor(self._executor, self._save, snapshot, serialise)
+            except RuntimeError as exc:  # No thread can be started. That fails only this snapshot.
+                self._saving = loop.create_future()
+                self._saving.set_exception(exc)
             self._saving.add_done_callback(lambda done: self._saved(snapshot, done))
 
     def _save(self, snapshot: SnapshotInfo, serialise: Callable[[], bytes]) -> None:

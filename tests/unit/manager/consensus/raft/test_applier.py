@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from support.raft_cluster import Ledger
@@ -70,6 +71,26 @@ async def test_the_number_of_entries_between_snapshots_can_be_configured(tmp_pat
     applier.take([fx.CommittedEntries([(REGULAR + b"x", 8, 1)], {})])
     await applier.stop()
     assert saved.empty()
+
+
+async def test_a_snapshot_without_a_thread_fails_alone(tmp_path: Path) -> None:
+    saved, failures = asyncio.Queue[SnapshotInfo](), list[Exception]()
+    applier = Applier(
+        RaftConfig(str(tmp_path), "me", "me:2377", snapshot_every_entries=1),
+        Ledger(),
+        SnapshotStore(tmp_path, Disk(), Keyring(tmp_path, Disk())),
+        SnapshotInfo(1, 0, ()),
+        saved.put_nowait,
+        failures.append,
+        asyncio.get_running_loop().time,
+    )
+    with mock.patch("threading.Thread.start", side_effect=RuntimeError("can't start new thread")):
+        applier.take([fx.CommittedEntries([(REGULAR + b"x", 2, 1)], {})])
+    await asyncio.sleep(0)  # The applier learns of the failure at the loop's next turn.
+    applier.take([fx.CommittedEntries([(REGULAR + b"x", 3, 1)], {})])
+    assert not failures
+    assert (await saved.get()).index == 3
+    await applier.stop()
 
 
 async def test_the_loop_runs_between_large_entries(tmp_path: Path) -> None:
