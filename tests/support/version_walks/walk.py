@@ -23,6 +23,7 @@ from pyswarm.common.services.service_versions import is_canary
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.manager.monitoring.status.slots import MAX_RECOVERY
+from pyswarm.manager.tasks.deployments.loop import INTERVAL_S as JUDGED_EVERY_S
 from support.every_option import Json, port
 from support.simulated.agents import BRIEF_IMAGE, SLOW_IMAGE
 from support.simulated.host import Container, Host
@@ -353,6 +354,9 @@ class VersionWalk:
         if stored.image in (BROKEN_IMAGE, SLOW_IMAGE) or stored.task_template.placement.platforms:
             is_sound = False
         has_failed = is_undone or (state == "paused" and not was_paused)
+        if has_failed and self._history()[-1]["State"] == "starting":
+            # An election can delay an update's deadline until just now, and the history is judged at intervals.
+            self._world.wait(JUDGED_EVERY_S)
         entry = self._history()[-1]
         must_succeed = waits and is_sound and had_room and self._has_room()
         is_ok = result.is_ok if waits else None
