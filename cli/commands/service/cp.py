@@ -76,11 +76,12 @@ def copy_out(
     an existing directory, the copy there gets the link's name.
     """
     name, content_only = files.split_name(path)
+    paths = files.ContainerPaths(client, task)
     if follow_link and not content_only:
-        path = files.resolved(client, task, path)
+        path = paths.resolved(path)
         if target != "-" and os.path.isdir(target) and name != files.split_name(path)[0]:
             target = os.path.join(target, name)
-    _check_source(client, task, path)
+    _check_source(files.tmpfs_mounts(client, task), paths, path)
     reply = files.archive(client, task, path.removesuffix("/.") or "/")
     if target != "-":
         files.unpack(client, reply, target, content_only=content_only, keep_owner=keep_owner)
@@ -89,15 +90,14 @@ def copy_out(
         sys.stdout.buffer.write(data)
 
 
-def _check_source(client: Client, task: RunningTask, path: str) -> None:
+def _check_source(mounts: files.TmpfsMounts, paths: files.ContainerPaths, path: str) -> None:
     """Raises CliError if the path to copy is on a tmpfs of the container, where the engine cannot read it;
     ``/dev``, ``/proc`` and ``/sys`` count as such. Warns of each tmpfs that the service mounts below the path,
     whose files are not copied.
     """
-    mounts = files.tmpfs_mounts(client, task)
     # A link at the end of the path is copied as a link.
     parent, name = posixpath.split(path)
-    real = posixpath.normpath(posixpath.join(files.resolved(client, task, parent), name))
+    real = posixpath.normpath(posixpath.join(paths.resolved(parent), name))
     mounts.check_read(real)
     warn(
         None, [f"{mount} is a file system in memory, so its files are not copied" for mount in mounts.below(real)]
@@ -123,18 +123,18 @@ def copy_into(
         raise CliError(f"no such file or directory: {source}")
 
     def copy(task_client: Client, task: RunningTask) -> None:
-        is_folder, mounts = files.folder_check_in(task_client, task), files.tmpfs_mounts(task_client, task)
+        paths, mounts = files.ContainerPaths(task_client, task), files.tmpfs_mounts(task_client, task)
         # This is checked first, as the engine would report a directory on a tmpfs as missing.
-        mounts.check_write(files.resolved(task_client, task, target))
+        mounts.check_write(paths.resolved(target))
         if source == "-":
-            if not is_folder(target):
+            if not paths.is_folder(target):
                 raise CliError(f"an archive needs a directory to be unpacked in: {target}")
             destination = files.Target(target, "")
         else:
             _, content_only = files.split_name(source)
-            destination = files.target_of(target, is_folder, os.path.isdir(source), content_only)
+            destination = files.target_of(target, paths.is_folder, os.path.isdir(source), content_only)
             destination = destination._replace(name=destination.name or link_name)
-        directory = files.resolved(task_client, task, destination.folder)
+        directory = paths.resolved(destination.folder)
 
         def check(name: str) -> None:
             mounts.check_write(posixpath.join(directory, name))

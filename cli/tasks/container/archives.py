@@ -12,10 +12,10 @@ import stat
 import tarfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from io import BufferedReader, RawIOBase
 from pathlib import PurePosixPath
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
@@ -28,7 +28,8 @@ from pyswarm.common.command_lines import command_line, option
 #: The bit that marks a directory in a file mode as Go writes it.
 _FOLDER = 1 << 31
 _STAT_HEADER = "x-docker-container-path-stat"
-_PIECE_BYTES = 1 << 16
+#: By itself, tarfile copies 16 KiB at a time, which takes longer than the transfer from another host.
+_PIECE_BYTES = 256 * 1024
 #: The kernel's file systems, which the runtime mounts in every container. /dev/shm is below one of them.
 _KERNEL_MOUNTS = ("/dev", "/proc", "/sys")
 
@@ -136,6 +137,13 @@ def renamed(name: str, target: Target) -> str:
     return posixpath.normpath(posixpath.join(target.name or first, rest)) if slash else target.name or first
 
 
+def _open_stream(stream: Any, mode: Literal["r|", "w|"]) -> tarfile.TarFile:
+    """Opens an archive that is read from or written to a stream, in large pieces."""
+    sizes: dict[str, Any] = {"bufsize": _PIECE_BYTES, "copybufsize": _PIECE_BYTES}
+    files: tarfile.TarFile = tarfile.open(fileobj=stream, mode=mode, **sizes)  # noqa: SIM115 - it is returned
+    return files
+
+
 # --- out of a container ---
 
 
@@ -166,9 +174,8 @@ def unpack(client: Client, reply: HttpReply, path: str, *, content_only: bool, k
     """Unpacks the tar archive that ``reply`` streams from a container to ``path`` on this machine, as ``cp`` would
     copy it. With ``content_only``, only the content of the outermost directory is copied. Raises CliError.
     """
-    reader: Any = _Reader(client, reply)
     try:
-        with tarfile.open(fileobj=reader, mode="r|") as files:
+        with _open_stream(_Reader(client, reply), "r|") as files:
             first = files.next()
             if first is None:
                 return
@@ -302,8 +309,7 @@ def pack(
 
 
 def _pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_owner: bool) -> None:
-    out: Any = _Writer(send)
-    with tarfile.open(fileobj=out, mode="w|", bufsize=_PIECE_BYTES) as files:
+    with _open_stream(_Writer(send), "w|") as files:
         for path, name in _entries(source, target):
             file = files.gettarinfo(path, name)
             if file is None:
@@ -370,41 +376,41 @@ def relay(read: Callable[[int], bytes], send: Callable[[bytes], None], check: Ca
 # --- what a container has ---
 
 
-def _stat(client: Client, task: RunningTask, path: str) -> Any:
-    """Returns the engine's description of a path in a container, or None if the path does not exist."""
-    try:
-        headers = client.head(f"/containers/{quote(task.container)}/archive", {"path": path})
-    except DaemonError as exc:
-        if exc.status == 404:
-            return None
-        raise
-    return json.loads(base64.b64decode(headers[_STAT_HEADER]))
-
-
-def folder_check_in(client: Client, task: RunningTask) -> Callable[[str], bool | None]:
-    """Returns a function that says whether a path in the task's container is a directory. That function follows
-    symbolic links, and returns None for a path that does not exist.
+class ContainerPaths:
+    """Examines paths in a task's container. The engine is asked once for each path, as it mounts the container's
+    file system for each request.
     """
 
-    def is_folder(path: str) -> bool | None:
-        found = _stat(client, task, path)
+    def __init__(self, client: Client, task: RunningTask) -> None:
+        self._client = client
+        self._task = task
+        self._stat = cache(self._ask)
+
+    def is_folder(self, path: str) -> bool | None:
+        """Returns whether a path is a directory or a symbolic link to one, or None if the path does not exist."""
+        found = self._stat(path)
         if found is None:
             return None
-        return is_folder(found["linkTarget"]) if found["linkTarget"] else bool(found["mode"] & _FOLDER)
+        return self.is_folder(found["linkTarget"]) if found["linkTarget"] else bool(found["mode"] & _FOLDER)
 
-    return is_folder
+    def resolved(self, path: str) -> str:
+        """Returns a path as an absolute path without symbolic links, such as /run/app for /var/run/app."""
+        real = "/"
+        for name in filter(None, posixpath.normpath(f"/{path}").split("/")):
+            real = posixpath.join(real, name)
+            found = self._stat(real)
+            real = found["linkTarget"] if found and found["linkTarget"] else real
+        return real
 
-
-def resolved(client: Client, task: RunningTask, path: str) -> str:
-    """Returns a path in a container as an absolute path without symbolic links, such as /run/app for
-    /var/run/app.
-    """
-    real = "/"
-    for name in filter(None, posixpath.normpath(f"/{path}").split("/")):
-        real = posixpath.join(real, name)
-        found = _stat(client, task, real)
-        real = found["linkTarget"] if found and found["linkTarget"] else real
-    return real
+    def _ask(self, path: str) -> Any:
+        """Returns the engine's description of a path, or None if the path does not exist."""
+        try:
+            headers = self._client.head(f"/containers/{quote(self._task.container)}/archive", {"path": path})
+        except DaemonError as exc:
+            if exc.status == 404:
+                return None
+            raise
+        return json.loads(base64.b64decode(headers[_STAT_HEADER]))
 
 
 def tmpfs_mounts(client: Client, task: RunningTask) -> TmpfsMounts:
