@@ -17,8 +17,8 @@ _SIZES_BYTES = {"1 MB": 1_000_000, "200 MB": 200_000_000}
 
 
 def bench_images(turn: Turn) -> None:
-    """Times ``pyswarm image push`` of the worker's new image. In the peer's time, the other hosts pull such an
-    image side by side, each from a registry on its own loopback address that has the image already.
+    """Times ``pyswarm image push`` of the worker's new image. As the peer, the worker pushes such an image to a
+    registry, and the other hosts then pull it side by side. Each host reaches it on its loopback address.
     """
     if not turn.is_pyswarm:
         return
@@ -34,8 +34,10 @@ def bench_images(turn: Turn) -> None:
             _make_image(lab, source, pushed, size_bytes)
             turn.add(what, timed(partial(lab.sh, "h1", "pyswarm", "image", "push", "-q", pushed)), "s")
             _make_image(lab, source, pulled, size_bytes)
-            lab.sh(source, "docker", "--config", login, "push", pulled)
-            turn.table.add(what, "registry", timed(partial(_pull, lab, others, pulled, login)), "s")
+            push_s = timed(partial(lab.sh, source, "docker", "--config", login, "push", pulled))
+            pull_s = timed(partial(_pull, lab, others, pulled, login))
+            turn.table.add(what, "pull", pull_s, "s")
+            turn.table.add(what, "push", push_s + pull_s, "s")
             for host in turn.cluster.hosts:
                 lab.docker(host, "rmi", pushed, pulled)
 

@@ -11,7 +11,8 @@ _TITLES = {
     "pyswarm": f"pyswarm {RELEASE}",
     "swarm": "Docker Swarm",
     "engines": "Engines alone",
-    "registry": "Local registry",
+    "pull": "`docker pull`",
+    "push": "`docker push` and `pull`",
 }
 
 
