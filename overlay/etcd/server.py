@@ -21,6 +21,8 @@ PEER_PORT = 2380
 BINARY = "etcd"
 #: etcd 3.4 exits on 64-bit Arm without this variable, even for ``--version``. Other builds only log it.
 ALLOW_ARM = "ETCD_UNSUPPORTED_ARCH=arm64"
+#: A script that runs its arguments with the timer slack ``$0``, or without it if the kernel refuses.
+_WITH_TIMER_SLACK = '{ echo "$0" >/proc/self/timerslack_ns; } 2>/dev/null; exec "$@"'
 #: How large etcd lets its data become before it refuses writes.
 QUOTA_BYTES = 512 * 1024 * 1024
 
@@ -68,6 +70,10 @@ class EtcdServerConfig(msgspec.Struct, frozen=True):
     client_port: int = CLIENT_PORT
     peer_port: int = PEER_PORT
     program: str = BINARY
+    timer_slack_ns: int = 5_000_000
+    """How late the kernel may end etcd's sleeps. While etcd handles a message, Go's monitor thread sleeps for 20
+    microseconds at a time. The slack lengthens these sleeps, and joins etcd's many timers into fewer wake-ups.
+    """
 
 
 def host_port(ip: str, port: int) -> str:
@@ -113,9 +119,7 @@ def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
         # only the leader writes, from one Python thread, and each manager shares one watch among its workers.
         "GOMAXPROCS=1",
         ALLOW_ARM,
-        # While etcd handles a message, Go's monitor thread sleeps for 20 microseconds at a time. A timer slack of
-        # 5 ms lengthens these sleeps, and joins etcd's many timers into fewer wake-ups. Writes wait for no timer.
-        *("sh", "-c", '{ echo 5000000 >/proc/self/timerslack_ns; } 2>/dev/null; exec "$@"', "sh"),
+        *("sh", "-c", _WITH_TIMER_SLACK, str(config.timer_slack_ns)),
         *("setpriv", "--pdeathsig", "KILL", "--", config.program),
         f"--name={config.node_id}",
         f"--data-dir={config.data_dir}",

@@ -7,6 +7,7 @@ expire.
 """
 
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, TypeVar, cast
@@ -16,16 +17,22 @@ from pyswarm.overlay.linux.nftmessages import TableSocket, next_nft_generation
 
 T = TypeVar("T")
 
+#: The kernel counts a transaction before it has made all of its changes. So a listing is reused only if it was
+#: read at least this long after a new generation was first seen.
+_COMMIT_S = 1.0
+
 
 class RuleListings:
     """The listings of the rules in one network namespace. Nothing is reused until `begin`. Thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic = monotonic
         self._lock = threading.Lock()
         self._namespace: int | None = None
         #: The socket stays open, as closing it waits some 10 ms for the kernel.
         self._socket: TableSocket | None = None
         self._generation: int | None = None
+        self._changed_s = 0.0
         self._listings: dict[tuple[str, ...], Any] = {}
 
     def begin(self) -> None:
@@ -33,23 +40,25 @@ class RuleListings:
         self._namespace = present_namespace()
 
     def listed(
-        self, command: tuple[str, ...], read: Callable[[], T], is_complete: Callable[[T], bool] = lambda _: True
+        self, command: tuple[str, ...], read: Callable[[], T], has_succeeded: Callable[[T], bool] = lambda _: True
     ) -> T:
         """Returns what ``read`` returns, or has returned for this ``command`` since the ruleset last changed. A
-        result is reused only if it ``is_complete``.
+        result is reused only if ``has_succeeded`` accepts it.
         """
         with self._lock:
             listings = self._current()
         if command in listings:
             return cast(T, listings[command])
         # If the ruleset changes during the reading, this dictionary is not used again.
-        if is_complete(result := read()):
+        if has_succeeded(result := read()):
             listings[command] = result
         return result
 
     @contextmanager
     def kept_through_transaction(self) -> Iterator[None]:
-        """Keeps the listings although the block commits one transaction, unless a further one came meanwhile."""
+        """Keeps the listings although the block commits one transaction, unless a further one came meanwhile.
+        That transaction must change nothing that a reader of the listings compares.
+        """
         with self._lock:
             before = self._ask_generation()
             yield
@@ -59,12 +68,12 @@ class RuleListings:
                     self._generation = after
 
     def _current(self) -> dict[tuple[str, ...], Any]:
-        """Returns the listings of the present generation. The dictionary is a new one if that is not known."""
+        """Returns the listings of the present generation. The dictionary is a new one if nothing may be reused."""
         if (generation := self._ask_generation()) is None:
             return {}
         if generation != self._generation:
-            self._generation, self._listings = generation, {}
-        return self._listings
+            self._generation, self._changed_s, self._listings = generation, self._monotonic(), {}
+        return self._listings if self._monotonic() - self._changed_s >= _COMMIT_S else {}
 
     def _ask_generation(self) -> int | None:
         """Returns the kernel's generation, or None if it does not answer or the thread is in another namespace."""
