@@ -7,15 +7,15 @@ from functools import partial
 from pathlib import Path
 
 from figures_page import quantity
-from servicebench.operations import IMAGE, SLEEPER, remove_service
+from servicebench.operations import IMAGE, SLEEPER, remove_service, wait_for_update
 from servicebench.table import SampleTable
 
 from apibench.logs import start_talker
 from apibench.rig import Rig
 
-#: The commands that need containers get a fifth as many services or tasks.
-_SERVICES_PER_RUNNING_SERVICE = 5
-_SAVED_LINES = 1_000
+#: The commands that need containers get only this share of the services.
+_RUNNING_SHARE = 0.2
+_LINES = 1_000
 _DEPLOY = "stack deploy --detach --resolve-image never -c"
 
 
@@ -52,9 +52,9 @@ def bench_growth(rig: Rig, services: int) -> SampleTable:
         _command_s(rig, f"stack rm {stack}", system)
         rig.settle(system)
     _bench_swarm_file(rig, table, services)
-    fewer = max(1, services // _SERVICES_PER_RUNNING_SERVICE)
-    _bench_running_stack(rig, table, fewer)
-    _bench_saved_logs(rig, table, fewer)
+    running_services = max(1, round(services * _RUNNING_SHARE))
+    _bench_running_stack(rig, table, running_services)
+    _bench_saved_logs(rig, table, running_services)
     return table
 
 
@@ -105,7 +105,7 @@ def _bench_running_stack(rig: Rig, table: SampleTable, services: int) -> None:
     """Times the commands for a stack of so many services, each with a canary and a stable replica."""
     stack, revisions = f"running{services}", itertools.count()
     deploy = {"replicas": 2, "labels": {"pyswarm.update.canary": "1"}, "update_config": {"monitor": "1ms"}}
-    command = [word.replace("$", "$$") for word in SLEEPER]
+    command = ["sh", "-c", f"seq {_LINES}; {SLEEPER[-1]}".replace("$", "$$")]
     with tempfile.TemporaryDirectory() as folder:
 
         def deploy_next() -> None:
@@ -115,23 +115,33 @@ def _bench_running_stack(rig: Rig, table: SampleTable, services: int) -> None:
         def promote_s(system: str) -> float:
             deploy_next()
             rig.settle(system)
-            return _command_s(rig, f"stack promote --detach {stack}", system)
+            took_s = _command_s(rig, f"stack promote --detach {stack}", system)
+            for number in range(services):
+                wait_for_update(rig.clusters[system], f"{stack}_app{number}")
+            return took_s
 
         deploy_next()
-        rig.compare(table, "`stack promote --detach`", promote_s, ["pyswarm"], is_change=True)
+        rig.compare(table, "`stack promote --detach`, for a fifth", promote_s, ["pyswarm"], is_change=True)
     for verb in ("logs", "images", "top"):
-        rig.compare(table, f"`stack {verb}`", partial(_command_s, rig, f"stack {verb} {stack}"), ["pyswarm"])
-    rig.compare(table, "`stack exec`", partial(_command_s, rig, f"stack exec -T {stack} app0 true"), ["pyswarm"])
+        rig.compare(
+            table, f"`stack {verb}`, for a fifth", partial(_command_s, rig, f"stack {verb} {stack}"), ["pyswarm"]
+        )
+    rig.compare(
+        table,
+        "`stack exec`, for a fifth",
+        partial(_command_s, rig, f"stack exec -T {stack} app0 true"),
+        ["pyswarm"],
+    )
     _command_s(rig, f"stack rm --detach=false {stack}", "pyswarm")
 
 
 def _bench_saved_logs(rig: Rig, table: SampleTable, tasks: int) -> None:
     cluster, name = rig.clusters["pyswarm"], f"removed{tasks}"
-    start_talker(cluster, name, tasks, _SAVED_LINES)
+    start_talker(cluster, name, tasks, _LINES)
     remove_service(cluster, name)
     rig.settle("pyswarm")
 
     def read_s(system: str) -> float:
-        return rig.command_s(system, "service", "logs", "--since", "1h", name, lines=tasks * _SAVED_LINES)
+        return rig.command_s(system, "service", "logs", "--since", "1h", name, lines=tasks * _LINES)
 
-    rig.compare(table, "`service logs --since` of removed tasks", read_s, ["pyswarm"])
+    rig.compare(table, "`service logs --since` of removed tasks, for a fifth", read_s, ["pyswarm"])

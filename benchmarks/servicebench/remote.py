@@ -27,7 +27,7 @@ def bench_remote(turn: Turn) -> None:
     """Measures ``service exec``, ``cp`` and ``port-forward`` for a worker's task, through a manager that does not
     lead. The peers are ``docker exec`` and ``docker cp`` on the worker's engine, and a port that it publishes.
     """
-    if not turn.is_pyswarm:
+    if turn.system != "pyswarm":
         return
     cluster, lab = turn.cluster, turn.cluster.lab
     container = _start_server(cluster)

@@ -12,7 +12,7 @@ _TITLES = {
     "swarm": "Docker Swarm",
     "engines": "Engines alone",
     "pull": "`docker pull`",
-    "push": "`docker push` and `pull`",
+    "push and pull": "`docker push` and `pull`",
 }
 
 

@@ -113,6 +113,7 @@ class Etcd:
                         token="benchmark",  # noqa: S106 - a name, no secret
                         client_port=client_port,
                         peer_port=peer_port,
+                        timer_slack_ns=50_000,  # the default of Linux
                     ),
                     release_of(version),
                 ),

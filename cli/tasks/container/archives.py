@@ -28,7 +28,7 @@ from pyswarm.common.command_lines import command_line, option
 #: The bit that marks a directory in a file mode as Go writes it.
 _FOLDER = 1 << 31
 _STAT_HEADER = "x-docker-container-path-stat"
-#: By itself, tarfile copies 16 KiB at a time, which takes longer than the transfer from another host.
+#: With tarfile's own pieces of 16 KiB or less, the client would limit the speed of a copy.
 _PIECE_BYTES = 256 * 1024
 #: The kernel's file systems, which the runtime mounts in every container. /dev/shm is below one of them.
 _KERNEL_MOUNTS = ("/dev", "/proc", "/sys")
