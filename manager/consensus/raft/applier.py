@@ -252,7 +252,7 @@ class Applier:
             or (self._snapshot_wanted and self.applied_index > self._snapshot_index)
         )
         if due and self._saving is None and self._running:
-            self._snapshot_wanted = False
+            was_wanted, self._snapshot_wanted = self._snapshot_wanted, False
             self._bytes_since_snapshot = 0
             snapshot = SnapshotInfo(self.applied_index, self._applied_term, self._members)
             serialise = self._machine.snapshot()
@@ -262,12 +262,12 @@ class Applier:
             except RuntimeError as exc:  # No thread can be started. That fails only this snapshot.
                 self._saving = loop.create_future()
                 self._saving.set_exception(exc)
-            self._saving.add_done_callback(lambda done: self._saved(snapshot, done))
+            self._saving.add_done_callback(lambda done: self._saved(snapshot, done, was_wanted=was_wanted))
 
     def _save(self, snapshot: SnapshotInfo, serialise: Callable[[], bytes]) -> None:
         self._snapshots.save(snapshot, serialise())
 
-    def _saved(self, snapshot: SnapshotInfo, done: "asyncio.Future[None]") -> None:
+    def _saved(self, snapshot: SnapshotInfo, done: "asyncio.Future[None]", *, was_wanted: bool) -> None:
         self._saving = None
         # The index advances after a failure too, so that the count of entries until the next snapshot starts
         # again.
@@ -275,6 +275,8 @@ class Applier:
         error = None if done.cancelled() else done.exception()
         if error is not None:
             log.error("snapshot failed; the log grows until one succeeds", index=snapshot.index, reason=str(error))
+            # A requested snapshot, as after a new key, is tried again with the next entry.
+            self._snapshot_wanted |= was_wanted
         elif not done.cancelled() and self._running:
             self._on_saved(snapshot)
             if self._snapshot_wanted:

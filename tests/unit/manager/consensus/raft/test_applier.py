@@ -73,10 +73,10 @@ async def test_the_number_of_entries_between_snapshots_can_be_configured(tmp_pat
     assert saved.empty()
 
 
-async def test_a_snapshot_without_a_thread_fails_alone(tmp_path: Path) -> None:
+async def test_a_requested_snapshot_that_gets_no_thread_is_written_after_the_next_entry(tmp_path: Path) -> None:
     saved, failures = asyncio.Queue[SnapshotInfo](), list[Exception]()
     applier = Applier(
-        RaftConfig(str(tmp_path), "me", "me:2377", snapshot_every_entries=1),
+        RaftConfig(str(tmp_path), "me", "me:2377"),
         Ledger(),
         SnapshotStore(tmp_path, Disk(), Keyring(tmp_path, Disk())),
         SnapshotInfo(1, 0, ()),
@@ -84,6 +84,7 @@ async def test_a_snapshot_without_a_thread_fails_alone(tmp_path: Path) -> None:
         failures.append,
         asyncio.get_running_loop().time,
     )
+    applier.want_snapshot()
     with mock.patch("threading.Thread.start", side_effect=RuntimeError("can't start new thread")):
         applier.take([fx.CommittedEntries([(REGULAR + b"x", 2, 1)], {})])
     await asyncio.sleep(0)  # The applier learns of the failure at the loop's next turn.
