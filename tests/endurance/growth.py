@@ -63,6 +63,11 @@ RULES = (
     Rule("metric series", noise=150),  # a series appears with the first call of its kind
     Rule("*", noise=4),
 )
+#: The figures of what a task takes with it to another host.
+_OF_TASKS = frozenset(
+    {"containers", "processes", "mounts", "network devices", "forwarding entries", "iptables rules"}
+    | {"nftables rules", "nftables chains and sets", "nftables elements"}
+)
 
 
 def faults(samples: Sequence[Sample], rules: Sequence[Rule] = RULES) -> Iterator[str]:
@@ -74,18 +79,20 @@ def faults(samples: Sequence[Sample], rules: Sequence[Rule] = RULES) -> Iterator
             if max(values) > rule.bound:
                 yield f"{figure} on {host} reached {max(values):g}, above its bound of {rule.bound:g}"
         elif len(values) >= MIN_SAMPLES and keeps_growing(lows := _lows(settled(values)), rule.noise):
-            if _is_level_in_total([sample.get(figure, {}) for sample in samples], rule.noise):
+            by_host = [sample.get(figure, {}) for sample in samples]
+            if figure in _OF_TASKS and _has_come_from_other_hosts(by_host, lows[-1] - lows[0]):
                 continue
             yield f"{figure} on {host} keeps growing: {', '.join(f'{low:g}' for low in lows)}"
 
 
-def _is_level_in_total(by_host: Sequence[Mapping[str, float]], noise: float) -> bool:
-    """Returns whether a figure's sum over all hosts has stayed level. Tasks take their rules, devices and files
-    from one host to another, and that is no leak.
-    """
+def _has_come_from_other_hosts(by_host: Sequence[Mapping[str, float]], rise: float) -> bool:
+    """Returns whether the other hosts have lost most of one host's ``rise``, as when tasks change their host."""
     hosts = {host for values in by_host for host in values}
     totals = [sum(values.values()) for values in by_host if values.keys() == hosts]
-    return len(totals) >= MIN_SAMPLES and not keeps_growing(_lows(settled(totals)), noise)
+    if len(totals) < MIN_SAMPLES:
+        return False
+    first, *_, last = _lows(settled(totals))
+    return last - first < rise / 2
 
 
 def are_enough(samples: Sequence[Sample]) -> bool:

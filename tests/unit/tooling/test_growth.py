@@ -22,3 +22,13 @@ def test_growth_is_a_fault_if_the_other_host_has_too_few_samples_to_explain_it()
     samples = samples_with(2, -2)
     samples[10:] = [{FIGURE: {"h1": sample[FIGURE]["h1"]}} for sample in samples[10:]]
     assert len(list(faults(samples))) == 1
+
+
+def test_growth_is_a_fault_if_the_other_host_grows_in_one_step() -> None:
+    samples = samples_with(2, 0)
+    samples[21:] = [{FIGURE: {**sample[FIGURE], "h2": 200}} for sample in samples[21:]]
+    assert len(list(faults(samples))) == 1
+
+
+def test_memory_that_another_host_frees_excuses_no_growth() -> None:
+    assert len(list(faults([{"etcd memory, MiB": sample[FIGURE]} for sample in samples_with(2, -2)]))) == 1
