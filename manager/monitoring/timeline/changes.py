@@ -3,7 +3,7 @@
 Left out are updates that change nothing, the services of ``compose run``, and swarm-cronjob's runs.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from pyswarm.common.docker.labels import CRONJOB_ENABLE_LABEL, CRONJOB_SCALEDOWN_LABEL, ONE_OFF_LABEL
 from pyswarm.common.docker.secret_versions import split_name
@@ -16,7 +16,7 @@ from pyswarm.manager.access.users.visibility import stack_of
 from pyswarm.manager.consensus.state import Stored, Transaction
 from pyswarm.manager.consensus.state.naming import name_of
 from pyswarm.manager.tasks.deployments.history import history_of
-from pyswarm.manager.tasks.deployments.observed import is_announced
+from pyswarm.manager.tasks.deployments.observed import is_announced, is_locked
 
 
 def change_entries(tx: Transaction, user: str) -> Iterator[TimelineEntry]:
@@ -50,7 +50,7 @@ def _entry_of(
     stack = stack_of(obj, tx.view)
     deployment = _announced(tx, stack, user)
     if deployment is None and new is None and isinstance(old, Service):
-        deployment = _rollback_that_removes(history_of(tx.view, stack), old, user)
+        deployment = _running_rollback(tx, stack, user)
     yield TimelineEntry(
         id=f"{obj.id}/{tx.view.index}",
         kind=TimelineKind.CHANGE,
@@ -87,12 +87,12 @@ def _announced(tx: Transaction, stack: str, user: str) -> Deployment | None:
     return deployment if deployment is not None and deployment.user == user else None
 
 
-def _rollback_that_removes(history: Sequence[Deployment], service: Service, user: str) -> Deployment | None:
-    """Returns the newest deployment if it is the user's rollback to a deployment without this service. A rollback
-    removes such services last, once its other services are up.
+def _running_rollback(tx: Transaction, stack: str, user: str) -> Deployment | None:
+    """Returns the user's rollback of the stack while its command runs, or None. A rollback removes the services
+    that were added since its target only after it is applied, once its other services are up.
     """
-    if not history or history[-1].user != user:
+    if not is_locked(tx.view, stack, tx.now) or not (history := history_of(tx.view, stack)):
         return None
-    targets = (deployment for deployment in history if deployment.number == history[-1].note.rollback_to)
-    is_added = any(all(spec.name != service.spec.name for spec in target.spec.services) for target in targets)
-    return history[-1] if is_added else None
+    newest = history[-1]
+    is_running = newest.token == tx.view.project_locks.find(stack).token
+    return newest if is_running and newest.note.rollback_to and newest.user == user else None

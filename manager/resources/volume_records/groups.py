@@ -136,6 +136,14 @@ def next_task(service: Service, slot: int, node_id: str = "", version: ServiceVe
     )
 
 
+def _task_to_run(service: Service, slot: int) -> Task:
+    """Returns ``next_task`` with the version that the slot is to run. Until an update has chosen its canaries, any
+    slot may get the newest version.
+    """
+    versions = versions_of(service)
+    return next_task(service, slot, version=versions.for_slot(slot) if versions.canary_slots else None)
+
+
 def why_left_behind(view: GroupView, volume: Volume) -> str:
     """Returns a message that names a service which mounts the volume and would not move with it. Empty if there is
     no such service.
@@ -304,7 +312,7 @@ class Groups:
         service = self._services.get(slot.service_id)
         if service is None or not slot.number or not follows(service.spec.pyswarm):
             return []
-        return _volume_names(next_task(service, slot.number), self._image_volumes.get(service.spec.name, ()))
+        return _volume_names(_task_to_run(service, slot.number), self._image_volumes.get(service.spec.name, ()))
 
     def _follows_by_name(self, slot: Slot) -> bool:
         return follows_by_name(self._services[slot.service_id])
@@ -319,7 +327,7 @@ class Groups:
             of_stack = namesakes.of_stack_for(service)
             if not of_stack or claimed in of_stack:
                 return claimed
-        task = next_task(service, slot.number)
+        task = _task_to_run(service, slot.number)
         spec = next((spec for spec in named_volumes(task) if spec.name == name), VolumeSpec(name=name))
         location = namesakes.locate(task, spec, {})
         return location.volumes[0] if location is not None and len(location.volumes) == 1 else None

@@ -417,8 +417,12 @@ class Orchestrator(StoreLoop):
         if service is None or service.id in self._owners:
             return True
         if old is None or new is None or old.desired_state is not new.desired_state:
-            may_end_slot = new is not None and (not new.slot or new.desired_state is TaskState.REMOVE)
-            if new is not None and may_end_slot and is_canary(service, new.slot_key):
+            is_removed = new is not None and new.desired_state is TaskState.REMOVE
+            if (
+                new is not None
+                and (is_removed or service.spec.mode.is_global)
+                and is_canary(service, new.slot_key)
+            ):
                 return True  # a scale-down, or the drain of a global task's node, may require another canary
             return not is_active(service) or (new is not None and _was_stopped_from_outside(new))
         if (old.domain_port, old.domain_target) != (new.domain_port, new.domain_target):

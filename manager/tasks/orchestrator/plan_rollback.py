@@ -4,7 +4,8 @@
   action is ``rollback``, or when it only brings new versions of secrets and configs.
 - A rollback is an update to the previous spec, with its own configuration. A failed rollback pauses, and is never
   rolled back.
-- A paused update or rollback stays paused until the service is changed. Scaling and relabelling do not resume it.
+- A paused update or rollback stays paused until the service is changed. Scaling and relabelling do not resume it,
+  unless the rollback of its stack or project makes them.
   One that has missed its progress deadline is also resumed when the service's volumes have a new node.
 """
 

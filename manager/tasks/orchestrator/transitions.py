@@ -209,8 +209,8 @@ def _earlier_canaries(service: Service, wanted: Sequence[Task]) -> Canaries | No
     if service.previous_spec is None:
         return None
     old, new = serving_with(service.previous_spec), serving_with(service.spec)
-    if set(ports_of(service.previous_spec)) != set(ports_of(service.spec)):
-        # The two specs may have the same template.
+    if old == new and set(ports_of(service.previous_spec)) != set(ports_of(service.spec)):
+        # The two specs have the same template, so only the ports tell their tasks apart.
         newest = versions_of(service).newest
         old = [task for task in old if has_other_ports(newest, task)]
         new = [task for task in new if not has_other_ports(newest, task)]

@@ -85,7 +85,7 @@ class VersionWalk:
     """
 
     def __init__(self, world: World, folder: Path, seed: int, applications: Applications) -> None:
-        self._world, self._rng, self._applications = world, random.Random(seed), applications
+        self.world, self._rng, self._applications = world, random.Random(seed), applications
         self.log: list[str] = []
         self.violations: list[str] = []
         self.clients = Clients(world, folder, WAYS[seed % len(WAYS)], self.log)
@@ -123,10 +123,10 @@ class VersionWalk:
         )
         # The managers refuse some combinations of changes.
         while self.clients.deploy(release, rng).is_ok is False:
-            assert self._world.store.view.services.by_name(WEB) is None, "the first release has failed"
+            assert self.world.store.view.services.by_name(WEB) is None, "the first release has failed"
             assert release.changes, "the first release is refused"
             release = release._replace(changes=release.changes[:-1])
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         self._accept(release)
         self._check()
 
@@ -137,7 +137,7 @@ class VersionWalk:
             self.take(*self._rng.choices(list(weights), list(weights.values())))
         if self._pending is not None:
             self.take(self.roll_back_stack)
-        if self._world.loop.offset_s:
+        if self.world.loop.offset_s:
             self.take(self.set_clock)
 
     def _weights(self) -> dict[Callable[[], None], float]:
@@ -168,7 +168,7 @@ class VersionWalk:
     def take(self, step: Callable[[], None]) -> None:
         if self._is_over:
             return
-        self.log.append(f"--- {step.__name__} at {self._world.loop.time():.0f} s")
+        self.log.append(f"--- {step.__name__} at {self.world.loop.time():.0f} s")
         self._marks.append(f"mark-{len(self._marks)}")
         self.clients.create("configs", self._marks[-1])
         step()
@@ -180,10 +180,10 @@ class VersionWalk:
         return self.clients.get(f"/services/{name}")
 
     def stored_spec(self, name: str = WEB) -> ServiceSpec:
-        return self._world.store.view.services.find(name).spec
+        return self.world.store.view.services.find(name).spec
 
     def _specs(self) -> dict[str, ServiceSpec]:
-        return {service.id: service.spec for service in self._world.store.view.services.values()}
+        return {service.id: service.spec for service in self.world.store.view.services.values()}
 
     def _history(self) -> list[Json]:
         return self.clients.get("/pyswarm/projects/app/deployments")
@@ -193,7 +193,7 @@ class VersionWalk:
         return "" if rules.awaits_promotion(service) else service.get("UpdateStatus", {}).get("State", "")
 
     def _now(self) -> datetime:
-        return timestamp(self._world.loop.now())
+        return timestamp(self.world.loop.now())
 
     def _replicas(self, name: str = WEB) -> tuple[int, int]:
         """Returns how many replicas a service is to have, and how many of them find a host."""
@@ -213,7 +213,7 @@ class VersionWalk:
 
     def _has_unplaced_sidecar(self) -> bool:
         """Returns whether a task of ``web`` that must share a host with ``api`` finds none."""
-        view = self._world.store.view
+        view = self.world.store.view
         tasks = view.tasks.by_service(view.services.find(WEB).id)
         return any(task.is_wanted and task.lacks_node and task.spec.pyswarm.network_service for task in tasks)
 
@@ -224,7 +224,7 @@ class VersionWalk:
         """Returns the tasks of the stable version, without those in a canary's slot that the update has yet to
         replace.
         """
-        service, stable = self._world.store.view.services.find(WEB), self._stable_ids()
+        service, stable = self.world.store.view.services.find(WEB), self._stable_ids()
         tasks = self._camera.take(WEB).tasks
         return [task for task in tasks if task.id in stable and not is_canary(service, task.slot_key)]
 
@@ -331,14 +331,14 @@ class VersionWalk:
         """
         before, began_at, was_paused = self._service(), self._now(), self._update_state() == "paused"
         if self._rng.random() < 0.2:
-            self._world.later(self._rng.uniform(0, 10), self._world.elect)
+            self.world.later(self._rng.uniform(0, 10), self.world.elect)
         # Nothing would restart a run of seed that is lost with its host.
         if self._away is None and not release.has_seed and self._rng.random() < 0.25:
             self._away = self._draw_host()
             self._lose(self._away, after_s=self._rng.uniform(0, 10))
         former, had_room = self._good if self._pending is None else None, self._has_room()
         result = send()
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         after, state = self._service(), self._update_state()
         restarts, earlier_restarts = (each["Spec"]["TaskTemplate"]["ForceUpdate"] for each in (after, before))
         if self._is_sound and rules.awaits_promotion(before) and restarts > earlier_restarts:
@@ -355,8 +355,8 @@ class VersionWalk:
             is_sound = False
         has_failed = is_undone or (state == "paused" and not was_paused)
         if has_failed and self._history()[-1]["State"] == "starting":
-            # An election can delay an update's deadline until just now, and the history is judged at intervals.
-            self._world.wait(JUDGED_EVERY_S)
+            # An election can delay an update's deadline to the end of the wait, and the history lags a little.
+            self.world.wait(JUDGED_EVERY_S)
         entry = self._history()[-1]
         must_succeed = waits and is_sound and had_room and self._has_room()
         is_ok = result.is_ok if waits else None
@@ -386,8 +386,10 @@ class VersionWalk:
         else:
             result = self.clients.run("service", "promote", WEB)
         if not had_room and self._update_state().startswith("rollback"):
-            # The update has passed its deadline while a replica found no host.
-            self._world.wait(_SETTLE_S)
+            # A replica has found no host until the update's deadline, which takes most of the client's time limit.
+            if convert(self._camera.former_spec(WEB), ServiceSpec).pyswarm.progress_deadline_ns > _SETTLE_S * 1e9:
+                self._fail("rule 3: a sound update was rolled back before its deadline")
+            self.world.wait(_SETTLE_S)
             state = self._history()[-1]["State"]
             self._fail(*rules.exit_code(result.is_ok, must_succeed=False, has_failed=True, state=state))
             return
@@ -397,7 +399,7 @@ class VersionWalk:
 
     def _finish(self, result: Result, release: Release) -> None:
         """Checks that a command has succeeded, and that the history calls its deployment healthy."""
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         state = self._history()[-1]["State"]
         self._check_end(result)
         if self._has_room():
@@ -414,7 +416,7 @@ class VersionWalk:
         """Rolls ``web`` back, and sometimes repeats the command."""
         abandoned, had_canaries = self._service()["Spec"], self._stable_count is not None
         result = self.clients.run("service", "rollback", "-q", WEB)
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         # A rollback that would only remove a restriction, or only change the number of canaries, is refused. The
         # service must then be as good as back.
         reasons = ("a rollback never removes", "a rollback keeps the number of canaries")
@@ -445,7 +447,7 @@ class VersionWalk:
         else:
             number = self._rng.choice(known)
             result = self.clients.run_for_stack("rollback", str(number))
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         if self._applications.seed_runs != runs:
             self._fail("rule 2: the rollback has run seed again")
         entry = self._history()[-1]
@@ -461,7 +463,7 @@ class VersionWalk:
         """Checks that the services are back in a good state. ``result`` is None after an automatic rollback."""
         self._pending = None
         for name in names:
-            if self._world.store.view.services.by_name(name) is None:
+            if self.world.store.view.services.by_name(name) is None:
                 self._fail(f"rule 2: {name} does not exist after the rollback")
                 self._is_over = True
                 return
@@ -482,9 +484,9 @@ class VersionWalk:
         replicas = spec["Mode"].get("Replicated", {}).get("Replicas", 0)
         release = target.release._replace(canaries=canaries, replicas=replicas)
         if result is None:
-            stored, undone = self.stored_spec(), convert(abandoned, ServiceSpec)
-            if means_same(stored.task_template, undone.task_template) and ports_of(stored) == ports_of(undone):
-                # The release had only restricted its ports, which a rollback keeps. So all replicas run it now.
+            now, failed = self.stored_spec(), convert(abandoned, ServiceSpec)
+            if means_same(now.task_template, failed.task_template) and ports_of(now) == ports_of(failed):
+                # The rollback has kept all that the release had changed in the tasks, so all replicas run it now.
                 self._unpromoted.discard(self._history()[-1]["Number"])
             self._accept(release)
         else:
@@ -496,8 +498,8 @@ class VersionWalk:
         if number not in self._deployed:
             return
         self.clients.deploy(self._good.release._replace(suffix="2"), self._rng)
-        self._world.wait(_SETTLE_S)
-        if self._world.store.view.services.by_name(WEB) is not None:
+        self.world.wait(_SETTLE_S)
+        if self.world.store.view.services.by_name(WEB) is not None:
             return
         if number in [entry["Number"] for entry in self._history()[:-1]]:
             self.roll_back_stack(self._service(f"{WEB}2")["Spec"])
@@ -509,8 +511,8 @@ class VersionWalk:
         """Lets ``api`` exit with 0, after which a project does not restart it, and deploys the next release."""
         (task,) = self._camera.take(API).tasks
         ended = replace(task.status, state=TaskState.COMPLETE, timestamp=self._now(), ended_at=self._now())
-        self._world.run(self._world.store.update(lambda tx: tx.update(replace(task, status=ended))))
-        self._world.wait(_SETTLE_S)
+        self.world.run(self.world.store.update(lambda tx: tx.update(replace(task, status=ended))))
+        self.world.wait(_SETTLE_S)
         self._check()
         release = self._good.release._replace(number=len(self._marks) + 1)
         self._send(release, lambda: self.clients.deploy(release, self._rng), True, waits=True)
@@ -542,7 +544,7 @@ class VersionWalk:
             self._stable_count = max(
                 replicas - self._pending.canaries, int(had_stable and replicas > needs_canary)
             )
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         if lost := {port for port, _ in answered - set(self._camera.take(WEB).requests)} - {DOMAIN}:
             self._fail(f"rule 1: after the scaling, no replica answers on the ports {lost}")
 
@@ -567,7 +569,7 @@ class VersionWalk:
         client has waited for the new tasks.
         """
         self._former = None
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
         running = {task.id for task in self._camera.take(WEB).tasks}
         left = {task.id for task in tasks} & running
         if left and len(running) > self._replicas()[1]:
@@ -587,7 +589,7 @@ class VersionWalk:
     # --- faults ---
 
     def _crash(self, task_id: str) -> None:
-        for host in self._world.hosts:
+        for host in self.world.hosts:
             host.containers.pop(task_id, None)
         self._facts["crash", WEB, False] += 1
 
@@ -601,28 +603,28 @@ class VersionWalk:
                 break
             self._crash(min(stable, key=lambda task: task.slot_key).id)
             for wait_s, count in ((delay_s - 0.5, len(stable) - 1), (20, len(stable))):
-                self._world.wait(wait_s)
+                self.world.wait(wait_s)
                 if len(self._staying_tasks()) != count and has_room:
                     self._fail(f"rule 1: a stable replica is not restarted {delay_s:.0f} s after its crash")
         # Without room, the crashes can hit two replicas. The status then takes longer to trust a replica again.
-        self._world.wait(_SETTLE_S if has_room else MAX_RECOVERY.total_seconds())
+        self.world.wait(_SETTLE_S if has_room else MAX_RECOVERY.total_seconds())
 
     def crash_canary(self) -> None:
         canaries = sorted({task.id for task in self._camera.take(WEB).tasks} - self._stable_ids())
         if canaries:
             self._is_sound = False
             self._crash(canaries[0])
-            self._world.wait(_SETTLE_S)
+            self.world.wait(_SETTLE_S)
 
     def _draw_host(self) -> Host:
         """Returns the host of a replica of ``web``, or the first worker."""
-        names = sorted(self._world.host(task.node_id).name for task in self._camera.take(WEB).tasks)
-        return self._world.host(self._rng.choice(names or ["h1"]))
+        names = sorted(self.world.host(task.node_id).name for task in self._camera.take(WEB).tasks)
+        return self.world.host(self._rng.choice(names or ["h1"]))
 
     def _lose(self, host: Host, *, reboots: bool = False, after_s: float = 0) -> None:
         self.log.append(f"{host.name} {'reboots' if reboots else 'is lost'} after {after_s:.1f} s")
         self._facts["host-loss", host.name, reboots] += 1
-        self._world.later(after_s, lambda: self._world.lose(host))
+        self.world.later(after_s, lambda: self.world.lose(host))
 
     def take_host_away(self) -> None:
         self._away = self._draw_host()
@@ -630,13 +632,13 @@ class VersionWalk:
             self._lose(self._away)
         else:
             self.clients.update(f"/nodes/{self._away.node_id}", {"Availability": "drain"})
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
 
     def bring_host_back(self) -> None:
         host, self._away = self._away, None
-        self._world.bring_back(host)
+        self.world.bring_back(host)
         self.clients.update(f"/nodes/{host.node_id}", {"Availability": "active"})
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
 
     def interrupt_host(self) -> None:
         """Takes a host down twice for a moment, each time by a loss or by a reboot."""
@@ -644,22 +646,22 @@ class VersionWalk:
         for reboots in self._rng.choices([False, True], k=2):
             self.clients.update(f"/nodes/{host.node_id}", {"Labels": {REBOOT_LABEL: "active"} if reboots else {}})
             self._lose(host, reboots=reboots)
-            self._world.wait(30)
-            self._world.bring_back(host)
-            self._world.wait(30)
+            self.world.wait(30)
+            self.world.bring_back(host)
+            self.world.wait(30)
         self.clients.update(f"/nodes/{host.node_id}", {"Labels": {}})
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
 
     def elect(self) -> None:
-        self._world.run(self._world.elect())
-        self._world.wait(_SETTLE_S)
+        self.world.run(self.world.elect())
+        self.world.wait(_SETTLE_S)
 
     def set_clock(self) -> None:
         """Sets the leader's clock ahead, or corrects it."""
-        self._world.loop.offset_s = _CLOCK_ERROR_S - self._world.loop.offset_s
-        self.log.append(f"the clock is {self._world.loop.offset_s:.0f} s ahead")
+        self.world.loop.offset_s = _CLOCK_ERROR_S - self.world.loop.offset_s
+        self.log.append(f"the clock is {self.world.loop.offset_s:.0f} s ahead")
         self._whole_at.clear()
-        self._world.wait(_SETTLE_S)
+        self.world.wait(_SETTLE_S)
 
 
 @contextmanager
