@@ -25,7 +25,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.snapshot import as_recorded
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.features.dependencies import is_met
-from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, PAUSED, UPDATING, is_active, is_halted
+from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, PAUSED, UPDATING, is_halted, is_unfinished
 
 
 def is_open(deployment: Deployment) -> bool:
@@ -99,7 +99,7 @@ def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool
 
     A job service is up once its run has completed, or at once if it runs on a schedule.
     """
-    if service.stopped is not None or is_active(service):
+    if service.stopped is not None or is_unfinished(service):
         return False
     if service.spec.mode.is_job:
         return has_completed(view, service)

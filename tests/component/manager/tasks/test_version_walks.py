@@ -16,8 +16,11 @@ from support.version_walks.fields import COMMON, changed
 from support.version_walks.walk import WEB, VersionWalk, version_walk
 
 from pyswarm.common.types import ServiceSpec, Task
+from pyswarm.common.types.deployment import DeploymentState
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.tasks.deployments.health import state_of
+from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
 from pyswarm.manager.tasks.orchestrator.transitions import Trigger, after_change
 
@@ -128,3 +131,17 @@ def test_the_timeline_calls_a_rollback_that_only_removes_a_rollback(walk: Versio
     walk.world.wait(100)
     assert walk.clients.run_for_stack("rollback", "1").is_ok
     assert walk.clients.get("/pyswarm/timeline")[-1]["Text"] == "Removed (deployment 3, a rollback to 1)"
+
+
+def test_a_deployment_whose_canaries_are_not_promoted_is_never_healthy(walk: VersionWalk) -> None:
+    assert walk.clients.deploy(FIRST._replace(changes=("image",), canaries=4), random.Random(0)).is_ok
+    walk.world.wait(100)
+    states = []
+
+    def judge(tx: Transaction) -> None:
+        # A further change of the service leaves it without an update status for a moment.
+        tx.update(replace(tx.view.services.find(WEB), update_status=None))
+        states.append(state_of(tx.view, history_of(tx.view, "app")[-1], tx.now, 0))
+
+    walk.world.run(walk.world.store.update(judge))
+    assert states == [DeploymentState.STARTING]
