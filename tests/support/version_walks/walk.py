@@ -29,7 +29,7 @@ from support.simulated.agents import BRIEF_IMAGE, SLOW_IMAGE
 from support.simulated.host import Container, Host
 from support.simulated.world import World, _DirectClient, simulated_swarm
 from support.version_walks import rules
-from support.version_walks.clients import DOCKER, PROJECT, WAYS, Clients, Release, Result
+from support.version_walks.clients import DOCKER, PROJECT, STACK, WAYS, Clients, Release, Result
 from support.version_walks.fields import BROKEN_IMAGE, COMMON
 from support.version_walks.picture import DOMAIN, Camera, Picture, version_of
 
@@ -235,9 +235,14 @@ class VersionWalk:
 
     def _check_end(self, result: Result) -> None:
         """Checks that a command for a sound version has ended by itself, even if the hosts lack room. As in
-        Docker, a command may go on waiting while the update itself waits for a host.
+        Docker, a command may go on waiting while the update itself waits for a host, and ``stack deploy`` also
+        while a replica that it has added does.
         """
-        if result.is_ok is None and not self._waits_for_host():
+        view = self.world.store.view
+        tasks = view.tasks.by_service(view.services.find(WEB).id)
+        is_unplaced = any(task.is_wanted and task.lacks_node and not task.may_lack_node for task in tasks)
+        waits_for_added = self.clients.way == STACK and is_unplaced and not self._has_room()
+        if result.is_ok is None and not (self._waits_for_host() or waits_for_added):
             self._fail("rule 3: the command has not ended")
 
     def _waits_for_host(self) -> bool:
@@ -250,7 +255,8 @@ class VersionWalk:
         self._pending, self._former, self._stable_count, self._is_sound = None, None, None, True
         for name, picture in pictures.items():
             wanted = version_of(self.stored_spec(name).task_template)
-            count = len(picture.ids_of(wanted))
+            ports = self.world.store.view.services.find(name).endpoint.ports
+            count = sum(task.ports == ports and version_of(task.spec) == wanted for task in picture.tasks)
             counts = self._counts(name)
             is_waiting = count == counts[0] or (name == WEB and self._waits_for_host())
             if is_waiting and count < len(picture.tasks) and len(picture.tasks) in counts:
