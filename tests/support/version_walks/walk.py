@@ -20,6 +20,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.published_ports import ports_of
 from pyswarm.common.services.service_versions import is_canary
+from pyswarm.common.services.spec_changes import spec_changes
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.manager.monitoring.status.slots import MAX_RECOVERY
@@ -457,7 +458,10 @@ class VersionWalk:
         if self._applications.seed_runs != runs:
             self._fail("rule 2: the rollback has run seed again")
         entry = self._history()[-1]
-        if entry["Number"] > history[-1]["Number"] and self._specs() != specs:
+        now = self._specs()
+        # Specs that differ only in written defaults give no line.
+        has_changed = now.keys() != specs.keys() or any(spec_changes(specs[key], now[key]) for key in now)
+        if entry["Number"] > history[-1]["Number"] and has_changed:
             lines = [line for line in self.clients.get("/pyswarm/timeline") if line["Stack"] == "app"]
             texts = [line["Text"] for line in lines if line["Kind"] in ("change", "deployment")]
             self._fail(*rules.called_rollback(entry, number, texts[-1]))
