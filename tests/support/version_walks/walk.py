@@ -542,7 +542,7 @@ class VersionWalk:
     # --- changes that are no release ---
 
     def scale(self) -> None:
-        replicas, had_stable = self._rng.randint(1, _WORKERS), bool(self._stable_ids())
+        replicas, had_stable = self._rng.randint(1, _WORKERS), bool(self._staying_tasks())
         needs_canary = self._pending is not None and rules.moves_port(self._good.spec, self._service()["Spec"])
         answered = set(self._camera.take(WEB).requests) if needs_canary and self._is_sound else set()
         if not self.clients.update(f"/services/{WEB}", {"Mode/Replicated/Replicas": replicas}).is_ok:
