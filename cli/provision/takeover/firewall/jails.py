@@ -64,7 +64,8 @@ def configured_jails(dump: str) -> Iterator[Jail]:
     Other lines are skipped.
     """
     for line in dump.splitlines():
-        with suppress(ValueError, TypeError, KeyError, SyntaxError, OSError):
+        # Python's parser raises MemoryError or RecursionError for brackets that are nested too deeply.
+        with suppress(ValueError, TypeError, KeyError, SyntaxError, OSError, MemoryError, RecursionError):
             _, name, _, _, pairs = ast.literal_eval(line)
             settings = {key: str(value) for key, value in pairs}
             if found := _INSERTION.search(settings["actionstart"]):

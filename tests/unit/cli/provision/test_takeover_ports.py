@@ -10,6 +10,7 @@ import pytest
 from support.takeover_model import Site, service
 
 from pyswarm.cli.deploy.move_in.docker_user import MeshPort
+from pyswarm.cli.provision.takeover.firewall.jails import configured_jails
 from pyswarm.cli.provision.takeover.firewall.remedies import HostFirewall, rule_obstacles
 from pyswarm.cli.provision.takeover.firewall.review import MeshPaths, Review, review
 from pyswarm.cli.provision.takeover.inventory import make_inventory
@@ -316,3 +317,7 @@ def test_a_reload_of_ufw_is_followed_by_a_restart_of_the_jails_that_it_empties()
     exemption, _ = firewall_obstacles(rules, ufw_files=AFTER_RULES, jails_dump=JAIL_DUMP)
     assert "in /etc/ufw/after.rules, put the line '-A DOCKER-USER -m connmark" in exemption
     assert exemption.endswith("run 'ufw reload; fail2ban-client reload --restart'")
+
+
+def test_a_line_of_fail2ban_with_too_many_brackets_is_skipped() -> None:
+    assert not list(configured_jails("['multi-set', " + "'a'{{range" * 190))
