@@ -432,7 +432,7 @@ class VersionWalk:
         self._check_rollback(target, abandoned, [WEB], None if is_refused else result)
         if not had_canaries or self._rng.random() >= 0.4:
             return
-        self._is_over = bool(self.clients.update(f"/services/{WEB}", {}, rollback="previous").is_ok)
+        self._is_over |= bool(self.clients.update(f"/services/{WEB}", {}, rollback="previous").is_ok)
         template = self._service()["Spec"]["TaskTemplate"]
         if template == abandoned["TaskTemplate"] != self._good.spec["TaskTemplate"]:
             self._fail("rule 2: a second rollback has returned to a version that was never promoted")
