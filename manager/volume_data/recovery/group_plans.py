@@ -178,6 +178,12 @@ class GroupPlanner:
         """
         return self.chooser.copies(volume)
 
+    def is_mixed(self, volume: Volume, used: Copies) -> bool:
+        """Returns whether the lost volumes that a task writes, of which ``volume`` is one, would continue from
+        different moments. ``used`` has the copies that a plan takes in place of the chosen copies.
+        """
+        return self.chooser.is_mixed(volume, used, self._present_ids)
+
     def _readable_copies(self, volume: Volume) -> list[RecoveryCopy]:
         return [
             copy
@@ -287,7 +293,7 @@ class GroupPlanner:
             loss_s=copy_age_s(copy.at, written_until),
             operation_id=operation_id,
             newer_hostname=self._newer_hostname(volume, copy),
-            is_mixed=self.chooser.is_mixed(volume, used),
+            is_mixed=self.is_mixed(volume, used),
             consistent_loss_s=None if consistent is None else copy_age_s(consistent.at, written_until),
             large_bytes=large.data_bytes(large_backup) if large_backup else 0,
             restore_s=rates.restore_s(self._view, large_backup) if large_backup else None,

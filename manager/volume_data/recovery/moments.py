@@ -11,7 +11,7 @@ A database does not start from a data directory and a log of different moments. 
   is made if one of the volumes is known to be outdated by a copy on another node, such as a promoted standby.
 """
 
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence, Set
 from datetime import datetime
 from functools import cached_property
 from typing import NamedTuple
@@ -82,16 +82,18 @@ class CopyChooser:
         """
         return self._choice(volume).consistent.get(volume.id)
 
-    def is_mixed(self, volume: Volume, used: Mapping[str, RecoveryCopy]) -> bool:
-        """Returns whether the volume and the volumes that a task writes together with it would continue from
-        different moments.
+    def is_mixed(self, volume: Volume, used: Mapping[str, RecoveryCopy], present_ids: Set[str]) -> bool:
+        """Returns whether a lost volume and the lost volumes that a task writes together with it would continue
+        from different moments.
 
-        ``used`` has the copies that a plan takes in place of the chosen copies, by volume ID.
+        ``used`` has the copies that a plan takes in place of the chosen copies, by volume ID. ``present_ids``
+        are the IDs of the nodes that are not lost.
         """
-        beside = [other for other in self._written_together[volume.id] if other.node_id == volume.node_id]
-        found = {other.id: used.get(other.id) or next(iter(self.copies(other)), None) for other in beside}
+        # After a partial recovery, the volumes of one task can be on several lost nodes.
+        lost = [other for other in self._written_together[volume.id] if other.node_id not in present_ids]
+        found = {other.id: used.get(other.id) or next(iter(self.copies(other)), None) for other in lost}
         # A promoted standby may have been written to since any backup.
-        promoted = {other.id for other in beside if other.replication.newer_node_id}
+        promoted = {other.id for other in lost if other.replication.newer_node_id}
         if promoted and any(copy and copy.backup for key, copy in found.items() if key not in promoted):
             return True
         return found[volume.id] is not None and not is_one_moment(list(filter(None, found.values())))

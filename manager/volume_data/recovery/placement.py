@@ -97,7 +97,7 @@ def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRest
     return PlannedRestore(
         volume_id=volume.id,
         name=on_host(hostname_of(view, volume), volume.spec.name),
-        is_mixed=planner.chooser.is_mixed(volume, {}),
+        is_mixed=planner.is_mixed(volume, {}),
         consistent_at=None if consistent is None else consistent.at,
     )
 

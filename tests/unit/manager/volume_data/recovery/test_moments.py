@@ -117,3 +117,14 @@ def test_the_plan_and_the_status_name_copies_of_different_moments() -> None:
     assert plan.services[0].text.endswith(MIXED)
     for text in (plan.summary, swarm_summary(swarm(*copies), [plan]), plan_of(swarm(*copies)).summary):
         assert MIXED in text.lower()
+
+
+@pytest.mark.parametrize("is_down", [True, False])
+def test_the_copies_of_volumes_on_two_lost_hosts_are_compared(is_down: bool) -> None:
+    nodes = node("h1", is_down=True), node("h2", is_down=is_down), node("h3")
+    volumes = volume("data", DB), volume("wal", DB, on="h2")
+    view = view_of(*nodes, DB, *volumes, backup("data", age_s=600), backup("wal", age_s=90))
+    # A volume on a host that is up does not continue from its backup, so that backup is not compared.
+    expected = [True, True] if is_down else [False]
+    assert [each.is_mixed for each in plan_recovery(view).volumes] == expected
+    assert [each.is_mixed for group in plan_of(view).groups for each in group.volumes] == expected
