@@ -59,6 +59,8 @@ SLOW_IMAGE, BRIEF_IMAGE = "slow:1", "brief:1"
 _START_S, _RUN_S = 100.0, 40.0
 #: How long a host is silent before its node counts as down.
 DOWN_AFTER_S = 5.0
+#: How long the order for a job, or its answer, is on its way at most.
+JOB_DELAY_S = 0.5
 
 
 class Application(Protocol):
@@ -102,7 +104,7 @@ class Network(QueryBroker):
             await self._clock.sleep(min(inspection_s, timeout_s))
             if inspection_s > timeout_s:
                 raise NodeUnreachable("the node does not answer")
-        limit_s = 0.5 if query is queries.RUN_JOB else 0.01
+        limit_s = JOB_DELAY_S if query is queries.RUN_JOB else 0.01
         await self._clock.sleep(self._rng.uniform(0, limit_s))
         answer = self._answer(self.reach(node_id), query, request)
         await self._clock.sleep(self._rng.uniform(0, limit_s))

@@ -2,8 +2,11 @@
 
 from functools import partial
 
+from pyswarm.common.causes import Stage
 from pyswarm.common.types import NodeAvailability
-from support.simulated.agents import DOWN_AFTER_S
+from pyswarm.manager.volume_data.operations.move import VolumeMove
+from pyswarm.manager.volume_data.operations.steps import data_of, unfinished
+from support.simulated.agents import DOWN_AFTER_S, JOB_DELAY_S
 from support.simulated.host import Data, Host
 from support.simulated.model import includes
 from support.simulated.steps.base import Steps
@@ -47,7 +50,20 @@ class HostSteps(Steps):
         self.log.append(f"{host.name} is {'destroyed' if for_good else 'cut off'}")
         if for_good:
             self.world.later(DOWN_AFTER_S, partial(self._note_expired, list(host.backups().values())))
+            self._excuse_ordered_removals(host)
         await self.world.lose(host, for_good=for_good)
+
+    def _excuse_ordered_removals(self, target: Host) -> None:
+        """Allows the moves to a host that is being destroyed to remove their sources, if they have ordered that
+        already, and only until such an order has arrived. No leader can take back an order that is on its way.
+        """
+        for op in unfinished(self.world.store.view):
+            if op.stage is Stage.REMOVING_SOURCE and (move := data_of(op, VolumeMove)).target_id == target.node_id:
+                self.model.lost_after_move += [target.volumes[n].data for n in move.names if n in target.volumes]
+                self.world.later(JOB_DELAY_S, self._end_excuses)
+
+    async def _end_excuses(self) -> None:
+        self.model.lost_after_move.clear()
 
     async def _note_expired(self, destroyed: list[Data]) -> None:
         removed = {each.snapshot.id for each in self.world.store.view.backups.values() if each.is_removed}
