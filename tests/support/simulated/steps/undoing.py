@@ -5,11 +5,12 @@ from datetime import timedelta
 from pyswarm.common.types import NodeAvailability, VolumeQuery
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.resources.volume_records.removed import removed_with
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from support.simulated.host import Host, Trashed
 from support.simulated.model import includes
-from support.simulated.steps.base import VOLUMES, Steps
+from support.simulated.steps.base import VOLUMES, Impossible, Steps
 from support.simulated.world import PROJECT
 
 _SHORT_TRASH_S = 150
@@ -29,9 +30,24 @@ class UndoingSteps(Steps):
         is_whole = all(host.is_up and self.world.is_member(host) for host in self.world.hosts)
         return is_ready and is_whole and not unfinished(view) and not self._waiting()
 
+    def _has_unrelated_namesake(self, host: Host, trashed: Trashed) -> bool:
+        """Returns whether a deleted volume outside the project would come back beside a volume of its name on
+        another host, which only other services have used.
+        """
+        view, name = self.world.store.view, trashed.entry.name
+        removed = removed_with(view, trashed.entry.uid)
+        if removed is None or name.startswith(f"{PROJECT}_") or name in host.volumes:
+            return False
+        users = {claim.service_name for claim in removed.claims}
+        claims = [claim for volume in view.volumes.named(name) for claim in volume.claims]
+        return bool(claims) and users.isdisjoint(claim.service_name for claim in claims)
+
     def undelete(self) -> None:
         """Undeletes a volume, with ``--replace`` if the command asks for that. Tasks then have to find it."""
         host, trashed = self._trashed()
+        if self._has_unrelated_namesake(host, trashed):
+            # Each service would rightly keep its own volume, but the model knows only one volume of each name.
+            raise Impossible
         name, data = trashed.entry.name, trashed.directory.data
         ref, is_calm = on_host(host.node_id, f"{name}@{trashed.entry.id}"), self._is_calm()
         if name in self.model.keys:
