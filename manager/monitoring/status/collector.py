@@ -294,7 +294,7 @@ class StatusCollector:
             refused_hosts=self._refused_hosts(),
             host_networks=observer.host_networks,
             unsent=observer.unsent,
-            renaming_ids=observer.renaming_ids(),
+            renaming_ids=observer.renaming_ids(self._unsent_paths.keys()),
             exposed=observer.exposed,
             # A user who is limited to stacks is not told about the containers of others.
             outdated_uses=observer.outdated_uses if view is self._store.view else {},

@@ -4,7 +4,7 @@ These include which probes (test packets) between nodes fail and why, what the n
 volumes are, which data the nodes have kept after a failover, and which containers still use outdated data.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from datetime import datetime, timedelta
 from itertools import islice
 from typing import TypeVar
@@ -25,7 +25,7 @@ from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
-from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent
+from pyswarm.manager.resources.volume_records.unsent_copies import listed_unsent, paths_in_place
 from pyswarm.proto.queries import FOREIGN_USE, KEEPER_FAULT, LIST_VOLUMES, NETWORK_PATHS
 
 T = TypeVar("T")
@@ -45,7 +45,8 @@ _JOIN_TIME = timedelta(seconds=15)
 #: outdated volumes aside soon after its return. From then on it is due at this interval, or in each round while it
 #: has such volumes.
 _UNSENT_TIME = timedelta(minutes=2)
-#: For at most this long after a node is back, the status waits for the node to set its outdated volumes aside.
+#: For at most this long after a node is back, the status waits for the node to set its outdated volumes aside,
+#: and to report its outdated paths.
 _RENAMING_TIME = timedelta(minutes=1)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
@@ -104,14 +105,18 @@ class NodeObserver:
                 found.setdefault(task_id, []).append(node_id)
         return found
 
-    def renaming_ids(self) -> set[str]:
-        """Returns the nodes that have just come back, and of whose unsent data ``unsent`` may have only a part."""
-        now, nodes = timestamp(self._clock.now()), self._store.view.nodes.values()
+    def renaming_ids(self, reported_ids: Set[str]) -> set[str]:
+        """Returns the nodes that have just come back, and of whose unsent data only a part may be known.
+        ``reported_ids`` are the volume IDs of the host paths about which their nodes have answered.
+        """
+        now, view = timestamp(self._clock.now()), self._store.view
         return {
             node.id
-            for node in nodes
+            for node in view.nodes.values()
             if abs(now - (node.status.since or EPOCH)) < _RENAMING_TIME and not node.status.is_away
-        } - self._renamed_ids
+            if node.id not in self._renamed_ids
+            or any(copy.source.id not in reported_ids for copy in paths_in_place(view, node.id))
+        }
 
     async def observe(self) -> None:
         """Asks the nodes once for the facts that the status needs, and keeps the results: which of their probes to

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
-from support.failed_over_database import Database, running_database
+from support.failed_over_database import MIXED, Database, running_database
 
 from pyswarm.cli.commands.backup import commands as backup_commands
 from pyswarm.cli.commands.volume import unsent as unsent_command
@@ -15,6 +15,7 @@ from pyswarm.common.security.command_rights import Rights
 from pyswarm.common.types.copies import SetAside
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.monitoring.status import host_loss_facts
 from pyswarm.manager.resources.volume_records.unsent_copies import EARLIER_FAILOVERS
 
 
@@ -99,3 +100,20 @@ def test_the_removal_of_a_failed_restore_names_a_node_with_a_namesake_by_its_id(
     db.world.run(db.world.store.update(fail_beside_a_namesake))
     said = db.run(f"volume backup {home.node_id}/app_data", is_ok=False)
     assert f"pyswarm volume rm {home.node_id}/app_data" in said
+
+
+def test_the_advice_waits_until_a_returned_host_has_reported_its_paths(db: Database) -> None:
+    db.up(MIXED)
+    lost = db.home()
+    for name in MIXED:
+        db.back_up(name)
+    db.world.run(db.world.lose(lost))
+    db.world.wait(70)
+    db.run(f"node failover --force {lost.name}")
+    with mock.patch.object(host_loss_facts, "ask_about_paths", return_value={}):
+        db.world.bring_back(lost)
+        db.world.wait(30)
+        assert "app_data-unsent" in lost.volumes
+        assert "may lack writes" not in db.world.pyswarm("status").output
+        assert db.unsent_problems(), "a host that never reports must not hide the warning"
+    db.run(f"{db.suggested()} --force")
