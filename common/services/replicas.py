@@ -121,12 +121,27 @@ def has_run(task: Task) -> bool:
     return task.status.running_since is not None or task.status.state is TaskState.COMPLETE
 
 
-def ready_until(task: Task, node: Node | None) -> datetime:
-    """Returns when a task that has run, and is no longer ready, ceased to be ready."""
+def ready_until(task: Task, node: Node | None, in_slot: Iterable[Task]) -> datetime:
+    """Returns when a task that has run, and is no longer ready, ceased to be ready. ``in_slot`` are the tasks of
+    its replica.
+    """
     lost_at = node.status.since if node is not None and not node.is_live else None
     if lost_at is not None and task.is_serving:
         return lost_at  # The task itself has not changed since it started.
+    if lost_at is None and _was_stopped_while_away(task, node):
+        # A task on a lost node may be stopped long after the loss, and a node that has returned no longer says
+        # when it was lost. The task's replacements have waited for a node since then.
+        later = (other for other in in_slot if other.created_at > task.created_at)
+        lost_at = min(filter(None, (other.needed_since for other in later)), default=None)
     return min(filter(None, (task.status.ended_at, event_at(task, STOPPED_EVENT), lost_at, task.updated_at)))
+
+
+def _was_stopped_while_away(task: Task, node: Node | None) -> bool:
+    """Returns whether the task was told to stop before its live node returned, and had not ended by then."""
+    told_at, returned_at = event_at(task, STOPPED_EVENT), node.status.since if node is not None else None
+    if told_at is None or returned_at is None:
+        return False
+    return told_at < returned_at and (not task.status.state.ended or returned_at <= ended_at(task))
 
 
 def _replica(service: Service, tasks: Sequence[Task], node_of: NodeOf, now: datetime) -> ServiceReplica | None:
@@ -167,12 +182,12 @@ def _restart_after_success(task: Task, in_slot: Sequence[Task]) -> datetime:
 def lacking_since(newest: Task, in_slot: Sequence[Task], node_of: NodeOf) -> datetime:
     """Returns since when a replica has needed a ready task and has had none. ``in_slot`` is sorted by age."""
     if has_run(newest):
-        return ready_until(newest, node_of(newest.node_id))
+        return ready_until(newest, node_of(newest.node_id), in_slot)
     since = newest.needed_since or newest.created_at
     for task in reversed(in_slot):
         if task.status.state.ended and ended_at(task) + STEP_TIME < since:
             break  # In between the replica needed no task, as when its service was stopped.
         if has_run(task):
-            return ready_until(task, node_of(task.node_id))
+            return ready_until(task, node_of(task.node_id), in_slot)
         since = min(since, task.needed_since or task.created_at)
     return since

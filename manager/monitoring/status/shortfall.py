@@ -139,7 +139,11 @@ def _shows_past_service(task: Task) -> bool:
 
 def _lost_at(view: View, tasks: Sequence[Task]) -> datetime:
     """Returns when the last of these tasks, none of which is ready, ceased to be ready."""
-    return max((ready_until(task, view.nodes.get(task.node_id)) for task in tasks if has_run(task)), default=EPOCH)
+    ends = (
+        ready_until(task, view.nodes.get(task.node_id), view.tasks.by_slot(task.service_id, task.slot_key))
+        for task in filter(has_run, tasks)
+    )
+    return max(ends, default=EPOCH)
 
 
 def is_stopping(view: View, task: Task) -> bool:
@@ -176,11 +180,13 @@ def _last_gain(serving: Sequence[Task]) -> datetime:
     return max((task.status.running_since or EPOCH for task in serving if not task.restarts), default=EPOCH)
 
 
-def _stops_until(view: View, task: Task) -> datetime:
-    """Returns until when the stop of an old task excuses its replica."""
+def _stops_until(view: View, task: Task, since: datetime) -> datetime:
+    """Returns until when the stop of an old task excuses its replica, which has had no ready task ``since``."""
     told_at, has_stopped = event_at(task, STOPPED), task.status.state is TaskState.SHUTDOWN
     if told_at is None or not (has_stopped or is_stopping(view, task)):
         return EPOCH
+    if has_run(task) and told_at - since > OUTAGE_GRACE:
+        return EPOCH  # The replica was lost with its node, long before the stop.
     deadline = told_at + timedelta(seconds=task.stop_timeout_s)
     return (min(deadline, ended_at(task)) if has_stopped else deadline) + STEP_TIME
 
@@ -196,7 +202,7 @@ class _Waits:
         """Returns the gap of a replica that should have a ready task and has none."""
         task = replica.task
         is_first = not (task.restarts or task.replaces or any(map(has_run, replica.tasks)))
-        stops = (_stops_until(self._view, old) for old in replica.tasks if old is not task)
+        stops = (_stops_until(self._view, old, replica.since) for old in replica.tasks if old is not task)
         # The store forgets the task that has run, so repeated updates must not renew the time for the first image.
         first_at = replica.since if is_first else None
         return Gap(task, replica.since, max([self.until(service, task, first_at), *stops]))

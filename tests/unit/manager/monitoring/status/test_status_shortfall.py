@@ -94,6 +94,14 @@ def test_an_update_does_not_date_a_lack_of_nodes_anew() -> None:
     assert problem.since == ago(500)
 
 
+@pytest.mark.parametrize("stopped_s", [5, 28])
+def test_the_return_of_a_host_does_not_date_an_outage_anew(stopped_s: int) -> None:
+    returned = replace(node("h1"), status=replace(node("h1").status, since=ago(1)))
+    held = stuck(stopped_s, TaskState.READY, desired_state=TaskState.READY, needed_since=ago(100))
+    status = status_of(returned, WEB, old(stopped_s, TaskState.RUNNING), held)
+    assert (status.healthy, [problem.since for problem in status.problems]) == (False, [ago(100)])
+
+
 def test_a_version_that_was_rolled_back_is_not_blamed_for_the_crash_of_an_earlier_version() -> None:
     bad, slow = (replace(WEB.spec.task_template, force_update=number) for number in (1, 2))
     web = replace(WEB, update_status=UpdateStatus(state="rollback_completed", started_at=ago(100)))
