@@ -90,7 +90,8 @@ class CopyChooser:
         are the IDs of the nodes that are not lost.
         """
         # After a partial recovery, the volumes of one task can be on several lost nodes.
-        lost = [other for other in self._written_together[volume.id] if other.node_id not in present_ids]
+        intact_ids = present_ids - {volume.node_id}
+        lost = [other for other in self._written_together[volume.id] if other.node_id not in intact_ids]
         found = {other.id: used.get(other.id) or next(iter(self.copies(other)), None) for other in lost}
         # A promoted standby may have been written to since any backup.
         promoted = {other.id for other in lost if other.replication.newer_node_id}
