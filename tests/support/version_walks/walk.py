@@ -103,6 +103,8 @@ class VersionWalk:
         self._stable_count: int | None = None
         #: The deployments whose canaries were never promoted.
         self._unpromoted: set[int] = set()
+        #: The deployments that name platforms. Their tasks go on running, but no simulated host takes a new task.
+        self._with_platforms: set[int] = set()
         self._away: Host | None = None
         self._whole_at: dict[str, datetime] = {}
         self._facts = Counter[rules.Fact]()
@@ -271,7 +273,8 @@ class VersionWalk:
                 self._is_over = True
         self._good = Good(release, self._service()["Spec"], pictures, _needs_own_host(self.stored_spec()))
         if (history := self._history()) and history[-1]["State"] == "healthy":
-            self._deployed.setdefault(history[-1]["Number"], self._good)
+            if history[-1]["Number"] not in self._with_platforms:
+                self._deployed.setdefault(history[-1]["Number"], self._good)
             self._unpromoted.discard(history[-1]["Number"])
 
     def _check(self) -> None:
@@ -365,6 +368,8 @@ class VersionWalk:
             # An election can delay an update's deadline to the end of the wait, and the history lags a little.
             self.world.wait(JUDGED_EVERY_S)
         entry = self._history()[-1]
+        if stored.task_template.placement.platforms:
+            self._with_platforms.add(entry["Number"])
         must_succeed = waits and is_sound and had_room and self._has_room()
         is_ok = result.is_ok if waits else None
         if is_sound:
@@ -624,7 +629,9 @@ class VersionWalk:
         if canaries:
             self._is_sound = False
             self._crash(canaries[0])
-            self.world.wait(_SETTLE_S)
+            # After repeated crashes, the status takes longer to trust a replica again.
+            is_repeated = self._facts["crash", WEB, False] > 1
+            self.world.wait(MAX_RECOVERY.total_seconds() if is_repeated else _SETTLE_S)
 
     def _draw_host(self) -> Host:
         """Returns the host of a replica of ``web``, or the first worker."""
