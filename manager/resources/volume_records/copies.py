@@ -11,7 +11,14 @@ from pyswarm.common.types import Volume
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.trash_refs import trash_ref
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.dataset import CURRENT, DataCondition, Dataset, RecoveryCopy, is_gone
+from pyswarm.manager.resources.volume_records.dataset import (
+    CURRENT,
+    DataCondition,
+    Dataset,
+    RecoveryCopy,
+    has_current_standby,
+    is_gone,
+)
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
 from pyswarm.manager.resources.volume_records.states import set_aside_of
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_missing_since_restore
@@ -104,6 +111,7 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
         # No other recovery is accepted while that newer copy exists.
         what = f"continue from its newer copy on {newer.description.hostname}"
+        what += _losses_of_group(view, volume, newer.id)
         return [(what, later_epoch_command(view, volume))]
     data = Dataset(volume)
     found_on = [node_id for node_id in volume.found_on if data.is_missing_on_host and not is_gone(view, node_id)]
@@ -122,6 +130,8 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
         what = f"continue from {'its standby' if copy.backup is None else 'its newest backup'}"
         if copy.at != CURRENT:
             what += f" (which loses the writes since {copy.at:%Y-%m-%d %H:%M} UTC)"
+        if copy.backup is None:
+            what += _losses_of_group(view, volume, copy.node_id)
         if copy.backup is None and (other := _member_without_copy(view, volume)) is not None:
             # The failover is refused until that other volume is given up.
             lost, removal = other.spec.name, in_quotes(removal_command(view, other))
@@ -141,6 +151,25 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     elif volume.node_id in found_on:
         ways.append(("if you have put its data into the new volume there, use that", _adopt_command(view, volume)))
     return ways
+
+
+def _losses_of_group(view: View, volume: Volume, target_id: str) -> str:
+    """Returns the end of a sentence that names the other volumes which lose writes, because they fail over to the
+    node ``target_id`` with this volume. Empty if there are none, or if they are all lost with their node anyway.
+    """
+    if is_gone(view, volume.node_id):
+        return ""
+    names = sorted(
+        other.spec.name
+        for other in group_of(view, volume).beside_first
+        if other.id != volume.id
+        and other.replication.any_standby_id == target_id
+        and not (other.replication.newer_node_id or has_current_standby(other))
+    )
+    if not names:
+        return ""
+    subject = "which" if len(names) == 1 else "each of which"
+    return f", together with {', '.join(names)} ({subject} loses the writes that its standby lacks)"
 
 
 def later_epoch_command(view: View, volume: Volume) -> str:

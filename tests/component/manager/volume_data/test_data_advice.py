@@ -182,3 +182,18 @@ def test_down_spares_the_writes_that_a_failover_has_left_behind(user: User) -> N
     user.world.wait(INTERVAL_S)
     assert f"To delete it, run 'pyswarm volume rm {host.name}/app_data-unsent'" in user.run("compose down -v")
     assert {name: each.data for name, each in host.volumes.items()} == {"app_data-unsent": (1, 2)}
+
+
+def test_the_remedy_for_a_missing_volume_names_the_others_that_lose_writes(user: User) -> None:
+    user.world.write_project(
+        {"db": {"image": "db", "pull_policy": "never", "volumes": ["data:/data", "files:/files", "logs:/logs"]}},
+        {"data": {"labels": STANDBY}, "files": {"labels": STANDBY}, "logs": {}},
+    )
+    user.run("compose up -d")
+    user.world.wait(INTERVAL_S)
+    (host,) = (host for host in user.world.hosts if host.containers)
+    host.remove_containers("app_data")
+    del host.volumes["app_data"]
+    user.world.wait(INTERVAL_S + 5)
+    status = " ".join(user.run("status", is_ok=False).split())
+    assert "together with app_files (which loses the writes that its standby lacks)." in status
