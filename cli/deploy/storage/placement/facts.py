@@ -80,6 +80,8 @@ class WantedService(NamedTuple):
     is_one_off: bool
     #: True if it has a single task, and ports that answer only on that task's host.
     has_host_ports: bool
+    #: The placement constraints that the Compose file gives it.
+    constraints: Sequence[str]
 
     @property
     def claims_data(self) -> bool:
@@ -100,6 +102,8 @@ class DeployedService(NamedTuple):
     path_uses: Mapping[str, PathUse]
     #: The ID of the node on which it stays for its ports. Empty if there is none.
     port_host_id: str
+    #: All its placement constraints, including ``pin``.
+    constraints: Sequence[str]
 
 
 class PlacementFacts(NamedTuple):

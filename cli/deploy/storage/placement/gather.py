@@ -84,6 +84,7 @@ def _wanted_service(spec: ServiceSpec, *, is_sent: bool) -> WantedService:
         is_sent=is_sent,
         is_one_off=ONE_OFF_LABEL in spec["Labels"],
         has_host_ports=_has_one_task(spec) and _answers_only_on_its_host(spec),
+        constraints=_constraints_of(spec),
     )
 
 
@@ -121,6 +122,7 @@ def _deployed_service(service: Service) -> DeployedService:
         partners=tuple(service["Spec"].get("Pyswarm", {}).get("PlacedWith", ())),
         path_uses=decode_paths(labels.get(PATHS_LABEL, "{}")),
         port_host_id=labels.get(PORT_HOST_LABEL, ""),
+        constraints=_constraints_of(service["Spec"]),
     )
 
 

@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost, hostnames, written_paths
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
-from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.volumes.names import is_path, on_host
 
@@ -46,12 +46,32 @@ def _refuse_records_of_removed_hosts(facts: PlacementFacts, group: ServiceGroup)
             is_of_group = not names.isdisjoint(copy.users) if copy.users else not has_host
             if is_of_group and copy.node_id not in node_ids:
                 ref = facts.ref_of(copy.node_id)
+                # A failover obeys the deployed constraints, which this refusal keeps ``up`` from changing.
+                commands = [*_constraint_updates(facts, group), quoted_command("pyswarm node failover", ref)]
                 raise refusal(
                     group,
                     f"{record} is on {copy.hostname}, which has left the swarm: run "
-                    f"{quoted_command('pyswarm node failover', ref)}, or give the data up with "
+                    f"{' and then '.join(commands)}, or give the data up with "
                     f"{quoted_command('pyswarm volume rm --force', on_host(ref, record))}",
                 )
+
+
+def _constraint_updates(facts: PlacementFacts, group: ServiceGroup) -> list[str]:
+    """Returns a quoted command for each deployed service in ``group`` that has a constraint which the Compose file
+    lacks. The command gives the service the file's constraints, and leaves its pin alone.
+    """
+    commands = []
+    for name in facts.wanted_names(group):
+        deployed, wanted = facts.deployed.get(name), facts.wanted[name]
+        if deployed is None or not wanted.claims_data:
+            continue
+        dropped = [each for each in deployed.constraints if each not in (*wanted.constraints, deployed.pin)]
+        added = [each for each in wanted.constraints if each not in deployed.constraints]
+        if dropped:
+            options = [option("--constraint-rm", each) for each in dropped]
+            options += [option("--constraint-add", each) for each in added]
+            commands.append(quoted_command("pyswarm service update --detach", *options, name))
+    return commands
 
 
 def _server_of_move_in(

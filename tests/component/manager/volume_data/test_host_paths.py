@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from support.simulated.admin import suggested_in
 from support.simulated.host import Data, Directory, Host
 from support.simulated.path_user import DATA, User
 from support.simulated.world import simulated_swarm
@@ -603,3 +604,18 @@ def test_a_split_backup_set_is_named_and_keeps_a_tasks_data_together(
     assert "not all of one moment" in user.run("compose backup").splitlines()[-1]
     made = [backup for backup in user.world.store.view.backups.values() if backup.id not in earlier]
     assert {backup.spec.name for backup in made if len(backup.backup_set) == 2} == {"/srv/b", "/srv/c"}
+
+
+def test_up_says_how_to_drop_a_constraint_that_blocks_the_failover_of_a_removed_host(user: User) -> None:
+    user.up()
+    lost = user.write(1)
+    user.back_up()
+    user.run(f"service update --detach --constraint-add node.hostname=={lost.name} app_db")
+    user.lose(lost)
+    user.run(f"node rm --force {lost.name}")
+    assert "change the service's constraints" in user.run(f"node failover --force {lost.name}", is_ok=False)
+    update, failover, _ = suggested_in(user.run("compose -p app up -d", is_ok=False))
+    user.run(" ".join(update))
+    user.run(" ".join([*failover, "--force"]))
+    user.up()
+    assert user.home().volumes[DATA].data == (1,)

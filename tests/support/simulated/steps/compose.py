@@ -4,6 +4,7 @@ from typing import Any
 
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.tasks.deployments.history import history_of
+from support.simulated.admin import suggested_in
 from support.simulated.model import DATABASE_PATH
 from support.simulated.steps.base import BACKUP_EVERY_S, VOLUMES, WITH_STANDBY, Steps
 from support.simulated.world import PROJECT
@@ -112,6 +113,10 @@ class ComposeSteps(Steps):
     def unpin(self) -> None:
         self._services[self._database()].get("deploy", {}).pop("placement", None)
         self.up()
+        # While a path's host is out of the swarm, ``up`` refuses, and says how else to change the constraints.
+        for argv in suggested_in(self.admin.output):
+            if "--constraint-rm" in argv:
+                self.admin.run(*argv)
 
     def turn_backups_off(self) -> None:
         self._label({"pyswarm.backup-every": "0"})
