@@ -6,12 +6,13 @@ find follows from the disks.
 
 import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
+from pyswarm.common.volumes.epochs import restored_replica
 from pyswarm.common.volumes.legacy_names import mark_in_name
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.manager.resources.volume_records.groups import group_of
@@ -164,8 +165,19 @@ class Admin:
         return is_ok
 
     def fail_over(self, volume: Volume) -> bool:
+        self._ask_for_forgotten_copies(group_of(self._world.store.view, volume).volumes)
         with self._model.promoting():
             return self.run("volume", "failover", "--force", self.ref(volume))
+
+    def _ask_for_forgotten_copies(self, volumes: Iterable[Volume]) -> None:
+        """Tells the model that tasks may find the newer copies of these volumes from recoveries that a restored
+        swarm has forgotten. Such a copy has its epoch only in a label, so ``Model.promoting`` does not cover it.
+        """
+        for volume, host in itertools.product(volumes if self._is_swarm_restored else (), self._world.hosts):
+            name = volume.spec.name
+            copy = restored_replica(name, host.volumes[name].labels) if name in host.volumes else None
+            if copy is not None and copy.uid == volume.uid and copy.epoch > volume.replication.epoch:
+                self._model.expected_in(name).asked.add(host.volumes[name].data)
 
     def adopt(self, ref: str, *slot: str) -> bool:
         """Runs ``volume adopt``, and returns whether it succeeded. Once a slot has adopted a volume, the backups
@@ -187,6 +199,7 @@ class Admin:
 
     def fail_over_node(self, node_id: str) -> bool:
         self._ask_for_newest_backups()
+        self._ask_for_forgotten_copies(each for each in self.volumes() if each.node_id == node_id)
         for volume in self.volumes():
             if volume.node_id == node_id and volume.settings.is_cache:
                 self._model.expected_in(volume.spec.name).asked.add(())
