@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import cache, partial
 from io import BufferedReader, RawIOBase
 from pathlib import PurePosixPath
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
@@ -28,8 +28,7 @@ from pyswarm.common.command_lines import command_line, option
 #: The bit that marks a directory in a file mode as Go writes it.
 _FOLDER = 1 << 31
 _STAT_HEADER = "x-docker-container-path-stat"
-#: With tarfile's own pieces of 16 KiB or less, the client would limit the speed of a copy.
-_PIECE_BYTES = 256 * 1024
+_PIECE_BYTES = 1 << 16
 #: The kernel's file systems, which the runtime mounts in every container. /dev/shm is below one of them.
 _KERNEL_MOUNTS = ("/dev", "/proc", "/sys")
 
@@ -137,13 +136,6 @@ def renamed(name: str, target: Target) -> str:
     return posixpath.normpath(posixpath.join(target.name or first, rest)) if slash else target.name or first
 
 
-def _open_stream(stream: Any, mode: Literal["r|", "w|"]) -> tarfile.TarFile:
-    """Opens an archive that is read from or written to a stream, in large pieces."""
-    sizes: dict[str, Any] = {"bufsize": _PIECE_BYTES, "copybufsize": _PIECE_BYTES}
-    files: tarfile.TarFile = tarfile.open(fileobj=stream, mode=mode, **sizes)  # noqa: SIM115 - it is returned
-    return files
-
-
 # --- out of a container ---
 
 
@@ -174,8 +166,9 @@ def unpack(client: Client, reply: HttpReply, path: str, *, content_only: bool, k
     """Unpacks the tar archive that ``reply`` streams from a container to ``path`` on this machine, as ``cp`` would
     copy it. With ``content_only``, only the content of the outermost directory is copied. Raises CliError.
     """
+    reader: Any = _Reader(client, reply)
     try:
-        with _open_stream(_Reader(client, reply), "r|") as files:
+        with tarfile.open(fileobj=reader, mode="r|") as files:
             first = files.next()
             if first is None:
                 return
@@ -309,7 +302,8 @@ def pack(
 
 
 def _pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_owner: bool) -> None:
-    with _open_stream(_Writer(send), "w|") as files:
+    out: Any = _Writer(send)
+    with tarfile.open(fileobj=out, mode="w|", bufsize=_PIECE_BYTES) as files:
         for path, name in _entries(source, target):
             file = files.gettarinfo(path, name)
             if file is None:
