@@ -11,7 +11,8 @@ from servicebench.operations import SLEEPER, poll, remove_service, spec_of, star
 from servicebench.turn import Turn
 
 SERVICES = 10
-_SETTLE_S = 10.0
+#: A host counts as idle once it has compared the started services with the kernel.
+_SETTLE_S = 40.0
 #: A round includes one of each host's regular comparisons with the kernel.
 _ROUND_S = 30.0
 

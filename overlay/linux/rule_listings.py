@@ -60,10 +60,10 @@ class RuleListings:
         That transaction must change nothing that a reader of the listings compares.
         """
         with self._lock:
-            before = self._ask_generation()
+            self._current()
             yield
-            if before is not None and before == self._generation:
-                after = next_nft_generation(before)
+            if self._generation is not None:
+                after = next_nft_generation(self._generation)
                 if self._ask_generation() == after:
                     self._generation = after
 
