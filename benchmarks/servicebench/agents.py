@@ -126,6 +126,7 @@ class Agents:
             hostname=_hostname(number),
             addr=_addr(number),
             availability="active",
+            reads=NEWEST_FORMAT,
         )
         source = (f"127.0.1.{number // JOINS_PER_ADDRESS + 1}", 0)
         async with (
