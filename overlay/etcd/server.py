@@ -73,6 +73,7 @@ class EtcdServerConfig(msgspec.Struct, frozen=True):
     timer_slack_ns: int = 5_000_000
     """How late the kernel may end etcd's sleeps. While etcd handles a message, Go's monitor thread sleeps for 20
     microseconds at a time. The slack lengthens these sleeps, and joins etcd's many timers into fewer wake-ups.
+    It makes a single write about 5 % slower.
     """
 
 
