@@ -9,6 +9,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.services.volume_removal import may_prune
 from pyswarm.common.types import (
+    Volume,
     VolumeInfo,
     VolumePrune,
     VolumeQuery,
@@ -35,6 +36,7 @@ from pyswarm.manager.control.volumes.paths import require_unused
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import give_up_volume, release_volume, volume_id
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volume_records.losses import removal_notes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, stand_in
 from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
@@ -220,7 +222,7 @@ def _needed_names(view: View, node_id: str) -> list[str]:
     own = [volume for volume in view.volumes.values() if volume.node_id == node_id]
     claimed = (volume for volume in own if any(claim.service_id in view.services for claim in volume.claims))
     unplaced = _names_before_placement(view)
-    unclaimed = (volume for volume in own if volume.spec.name in unplaced)
+    unclaimed = (volume for volume in own if volume.spec.name in unplaced or _awaits_replica(view, volume))
     # A host that has joined again may have the only copy of the data that a slot waits for, or will.
     lost = (*stranded_volumes(view), *(v for v in view.volumes.values() if Dataset(v).is_missing_on_host))
     awaited = (v for v in lost if v.claims)
@@ -241,6 +243,19 @@ def _names_before_placement(view: View) -> set[str]:
             if task.is_wanted and not task.is_placed:
                 names.update(spec.name for spec in named_volumes(task))
     return names
+
+
+def _awaits_replica(view: View, volume: Volume) -> bool:
+    """Returns whether the volume was made for a ``VOLUME`` of an image, and a replica that has no placed task
+    would get it. No service's spec names such a volume.
+    """
+    mount = volume.spec.image_mount
+    if mount is None or (service := view.services.by_name(mount.service_name)) is None:
+        return False
+    if any(t.is_wanted and t.is_placed for t in view.tasks.by_slot(service.id, mount.slot or volume.node_id)):
+        return False
+    task = replace(stand_in(service.spec, mount.slot, volume.node_id), service_id=service.id)
+    return with_image_volumes([volume], task) != task
 
 
 def _is_cache(volume: VolumeInfo) -> bool:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.simulated.agents import IMAGE_PATH, IMAGE_WITH_VOLUME
 from support.simulated.host import Host
 from support.simulated.model import DATABASE_PATH, Model
 from support.simulated.world import World, simulated_swarm
@@ -55,6 +56,26 @@ def test_a_prune_spares_the_volume_that_a_service_has_yet_to_get(
     assert running_on(host) == ["new"]
     assert host.volumes["data"].data == (1, 2)
     assert not model.violations
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_a_prune_spares_the_image_volumes_that_replicas_would_get_again(
+    world: World, model: Model, is_hidden: bool
+) -> None:
+    service = {"image": IMAGE_WITH_VOLUME, "pull_policy": "never"}
+    world.write_project({"web": {**service, "deploy": {"replicas": 2}}}, {})
+    run(world, "compose up -d")
+    for host in world.hosts:
+        for container in host.containers.values():
+            model.write(host, container)
+    world.wait(65)
+    run(world, "compose down")
+    hiding = {"tmpfs": [IMAGE_PATH]} if is_hidden else {}
+    world.write_project({"web": {**service, **hiding, "deploy": {"replicas": 0}}}, {})
+    run(world, "compose up -d")
+    run(world, "volume prune --all --force")
+    left = sorted(each.data for host in world.hosts for each in host.volumes.values())
+    assert left == ([] if is_hidden else [(1, 3), (2, 4)])
 
 
 def test_a_database_waits_until_that_of_a_removed_service_has_ended(
