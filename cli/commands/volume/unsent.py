@@ -14,12 +14,17 @@ from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.commands.volume.copy_backups import back_up_copies
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask_until_begun, operation
-from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wait_until_restarted
+from pyswarm.cli.deploy.project_data.restore import (
+    paused_host_warnings,
+    show_replaced,
+    show_stop,
+    wait_until_restarted,
+)
 from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import conclude
 from pyswarm.cli.shared.mismatches import mismatch_lines
-from pyswarm.cli.shared.output import emit, note, table, truncated_id
+from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.command_lines import command_line
@@ -58,6 +63,8 @@ def restore_unsent(client: Client, refs: tuple[str, ...], dry_run: bool, force: 
         click.get_current_context().with_resource(project_lock(client, project, "volume restore-unsent"))
     _show_plan(plan["Parts"])
     show_stop(project, plan.get("MountPoints", []))
+    if project:
+        warn(None, paused_host_warnings(client, project))
     for line in mismatch_lines(plan):
         emit(line)
     if not force and not is_confirmed(client):

@@ -41,6 +41,8 @@ class RestorePlan(NamedTuple):
     mismatch_lines: Sequence[str] = ()
     #: The read-only store that has the backups, if they are another swarm's.
     store: str = ""
+    #: The warnings about tasks that cannot start again on their paused hosts.
+    pause_warnings: Sequence[str] = ()
 
     @property
     def backup_ids(self) -> list[str]:
@@ -92,7 +94,27 @@ def plan_restore(
         store_warnings,
         mismatch_lines(answer),
         answer.get("Store", ""),
+        paused_host_warnings(client, project) if parts else (),
     )
+
+
+def paused_host_warnings(client: Client, project: str) -> list[str]:
+    """Returns a warning for each paused host that runs services of the project. A restore stops their tasks, and
+    such a host takes no new ones.
+    """
+    snapshot = take_snapshot(client, project)
+    names_by_host: dict[str, set[str]] = {}
+    for name, service in snapshot.services.items():
+        for task in () if is_job(mode_of(service["Spec"])) else snapshot.running(service):
+            if snapshot.nodes[task["NodeID"]]["Spec"]["Availability"] == "pause":
+                names_by_host.setdefault(snapshot.hostname(task), set()).add(name)
+    return [
+        escaped(
+            f"{', '.join(sorted(names))} cannot start again on {host}, which is paused: "
+            f"to allow that, run {quoted_command('pyswarm node update --availability active', host)}"
+        )
+        for host, names in sorted(names_by_host.items())
+    ]
 
 
 def _rfc3339(seconds: str) -> str:
@@ -130,6 +152,7 @@ def show(plan: RestorePlan) -> None:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
         emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
     show_stop(plan.project, plan.mount_points)
+    warn(None, list(plan.pause_warnings))
 
 
 def show_stop(project: str, mount_points: Sequence[str]) -> None:

@@ -46,6 +46,21 @@ def _is_meant_to_end(problem: Any, lines: list[str]) -> bool:
     return not saves_copy and not all(map(_SHOWS.match, lines))
 
 
+def _waits_as_warned(output: str) -> bool:
+    """Returns whether a restore has replaced the data, and has failed only because services wait for paused hosts
+    of which it had warned before its question.
+    """
+    plan, _, rest = output.partition("Are you sure")
+    warned = re.findall(r"WARNING: (.*) cannot start again on (\S+), which is paused", plan)
+    expected = {(name, host) for names, host in warned for name in names.split(", ")}
+    blocked = re.findall(r"service (\S+) cannot start: (.*)", rest)
+    is_warned = (
+        any(name == other and f"{host}, which is paused" in why for other, host in expected)
+        for name, why in blocked
+    )
+    return "The replaced data is kept" in rest and bool(blocked) and all(is_warned)
+
+
 class RemedySteps(HostSteps):
     def follow_status(self) -> None:
         """Chooses a problem of the status, and runs its commands until the problem has ended."""
@@ -99,6 +114,7 @@ class RemedySteps(HostSteps):
             self._follow(argv)
         # A dry run fails if the failover would.
         is_announced = "cannot continue" in problem["LastResort"] and "is incomplete" in self.admin.output
+        is_announced = is_announced or _waits_as_warned(self.admin.output)
         if not outcomes[0] and "--dry-run" not in argv and not is_announced:
             self.model.violations.append(f"the suggested command has failed: {line}")
         return outcomes[0]

@@ -117,3 +117,17 @@ def test_the_advice_waits_until_a_returned_host_has_reported_its_paths(db: Datab
         assert "may lack writes" not in db.world.pyswarm("status").output
         assert db.unsent_problems(), "a host that never reports must not hide the warning"
     db.run(f"{db.suggested()} --force")
+
+
+@pytest.mark.parametrize("is_unsent", [True, False])
+def test_a_restore_warns_of_a_task_on_a_paused_host_before_it_asks(db: Database, is_unsent: bool) -> None:
+    db.up(("app_data",))
+    db.fail_over()
+    db.back_up("app_data")
+    command, host = db.suggested() if is_unsent else "compose restore", db.home().name
+    with mock.patch.object(db.world, "answer", "n\n"):
+        assert "paused" not in db.run(command, is_ok=False)
+        db.run(f"node update --availability pause {host}")
+        before_question, _ = db.run(command, is_ok=False).split("Are you sure")
+    assert f"app_db cannot start again on {host}, which is paused" in before_question
+    assert f"'pyswarm node update --availability active {host}'" in before_question
