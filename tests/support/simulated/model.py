@@ -59,6 +59,8 @@ class Model:
         self._removed: set[Data] = set()
         #: Backups that expired for a newer one before that was known to be destroyed.
         self.expired: set[Data] = set()
+        #: The backups of destroyed hosts, for as long as the leader cannot know that these hosts are down.
+        self.lost_unnoticed: list[Data] = []
         #: The data of move targets that were destroyed while the order to remove the source was on its way.
         self.lost_after_move: list[Data] = []
         self.starts_with_data = 0
@@ -239,7 +241,7 @@ class Model:
         copies = (
             copy for each in self.hosts for copy in (each.backups().values() if is_backup else each.copies())
         )
-        excused = itertools.chain(self._removed, () if is_backup else self.lost_after_move)
+        excused = itertools.chain(self._removed, self.lost_unnoticed if is_backup else self.lost_after_move)
         if not data or any(includes(other, data) for other in itertools.chain(copies, excused)):
             return
         if not is_backup or (data not in self.expired and any(e.needs(data) for e in self.expected.values())):

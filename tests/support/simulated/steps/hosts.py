@@ -49,7 +49,9 @@ class HostSteps(Steps):
     async def _lose(self, host: Host, *, for_good: bool) -> None:
         self.log.append(f"{host.name} is {'destroyed' if for_good else 'cut off'}")
         if for_good:
-            self.world.later(DOWN_AFTER_S, partial(self._note_expired, list(host.backups().values())))
+            destroyed = list(host.backups().values())
+            self.model.lost_unnoticed += destroyed
+            self.world.later(DOWN_AFTER_S, partial(self._note_expired, destroyed))
             self._excuse_ordered_removals(host)
         await self.world.lose(host, for_good=for_good)
 
@@ -66,6 +68,9 @@ class HostSteps(Steps):
         self.model.lost_after_move.clear()
 
     async def _note_expired(self, destroyed: list[Data]) -> None:
+        """Stops counting the ``destroyed`` backups as copies, and excuses those that have expired for them."""
+        for backup in destroyed:
+            self.model.lost_unnoticed.remove(backup)
         removed = {each.snapshot.id for each in self.world.store.view.backups.values() if each.is_removed}
         found = (data for host in self.world.hosts for each, data in host.backups().items() if each in removed)
         self.model.expired.update(data for data in found if any(includes(each, data) for each in destroyed))
