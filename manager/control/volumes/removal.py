@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.causes import ErrorCause
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
+from pyswarm.common.services.service_versions import versions_of
 from pyswarm.common.services.volume_removal import may_prune
 from pyswarm.common.types import (
     Volume,
@@ -254,8 +255,9 @@ def _awaits_replica(view: View, volume: Volume) -> bool:
         return False
     if any(t.is_wanted and t.is_placed for t in view.tasks.by_slot(service.id, mount.slot or volume.node_id)):
         return False
-    task = replace(stand_in(service.spec, mount.slot, volume.node_id), service_id=service.id)
-    return with_image_volumes([volume], task) != task
+    specs = (version.spec for version in versions_of(service).running)
+    tasks = (replace(stand_in(spec, mount.slot, volume.node_id), service_id=service.id) for spec in specs)
+    return any(with_image_volumes([volume], task) != task for task in tasks)
 
 
 def _is_cache(volume: VolumeInfo) -> bool:

@@ -6,7 +6,8 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.types import Service, Volume
+from pyswarm.common.services.service_versions import versions_of
+from pyswarm.common.types import Task, Volume
 from pyswarm.manager.resources.volume_records.groups import GroupView, next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
@@ -14,19 +15,21 @@ from pyswarm.manager.resources.volume_records.mounts import named_volumes
 
 def writers_of(view: GroupView, volume: Volume) -> Iterator[Hashable]:
     """Yields a hashable key for each service replica that writes to the volume, so that volumes with a common
-    writer can be found. A removed service counts as a writer, because it may be deployed again.
+    writer can be found. A removed service counts as a writer, because it may be deployed again. While
+    canaries wait, a replica counts if either version writes.
     """
     for claim in volume.claims:
         service = view.services.get(claim.service_id)
-        if service is None or _writes(service, claim.slot, volume):
+        if service is None or any(
+            _writes(next_task(service, claim.slot, volume.node_id, version), volume)
+            for version in versions_of(service).running
+        ):
             yield claim.service_id, claim.service_name, claim.slot or volume.node_id
 
 
-def _writes(service: Service, slot: int, volume: Volume) -> bool:
-    """Returns whether the next task of the service's replica with the number ``slot`` would mount the volume
-    writable.
-    """
-    task = with_image_volumes([volume], next_task(service, slot, volume.node_id))
+def _writes(task: Task, volume: Volume) -> bool:
+    """Returns whether a replica's next task would mount the volume writable."""
+    task = with_image_volumes([volume], task)
     container = task.spec.container_spec
     writable = replace(container, mounts=tuple(mount for mount in container.mounts if not mount.read_only))
     written = named_volumes(replace(task, spec=replace(task.spec, container_spec=writable)))

@@ -19,6 +19,7 @@ from pyswarm.common.types import ServiceSpec, Task
 from pyswarm.common.types.deployment import DeploymentState
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.resources.volume_records.writers import writers_of
 from pyswarm.manager.tasks.deployments.health import state_of
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
@@ -145,3 +146,11 @@ def test_a_deployment_whose_canaries_are_not_promoted_is_never_healthy(walk: Ver
 
     walk.world.run(walk.world.store.update(judge))
     assert states == [DeploymentState.STARTING]
+
+
+def test_a_stable_replica_still_writes_to_a_volume_that_its_canary_drops(walk: VersionWalk) -> None:
+    files = {"Type": "volume", "Source": "app_files", "Target": "/files"}
+    _update(walk, {_MOUNTS: [files], f"Labels/{CANARY_LABEL}": "0"})
+    _update(walk, {_MOUNTS: [], f"Labels/{CANARY_LABEL}": "1"})
+    view = walk.world.store.view
+    assert any(list(writers_of(view, volume)) for volume in view.volumes.values())
