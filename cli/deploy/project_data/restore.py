@@ -5,7 +5,9 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.node_names import node_display_name
 from pyswarm.cli.api.outages import read_with_retries
+from pyswarm.cli.api.rights import rights_of
 from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
@@ -13,6 +15,7 @@ from pyswarm.cli.parsing.typed_command import project_command, project_noun
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.messages import warn_last
 from pyswarm.cli.shared.mismatches import mismatch_lines
+from pyswarm.cli.shared.node_refs import node_ref
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
@@ -103,18 +106,18 @@ def paused_host_warnings(client: Client, project: str) -> list[str]:
     such a host takes no new ones.
     """
     snapshot = take_snapshot(client, project)
-    names_by_host: dict[str, set[str]] = {}
+    names_by_node: dict[str, set[str]] = {}
     for name, service in snapshot.services.items():
         for task in () if is_job(mode_of(service["Spec"])) else snapshot.running(service):
             if snapshot.nodes[task["NodeID"]]["Spec"]["Availability"] == "pause":
-                names_by_host.setdefault(snapshot.hostname(task), set()).add(name)
-    return [
-        escaped(
-            f"{', '.join(sorted(names))} cannot start again on {host}, which is paused: "
-            f"to allow that, run {quoted_command('pyswarm node update --availability active', host)}"
-        )
-        for host, names in sorted(names_by_host.items())
-    ]
+                names_by_node.setdefault(task["NodeID"], set()).add(name)
+    hostnames = {node_id: node_display_name(node) for node_id, node in snapshot.nodes.items()}
+    warnings = []
+    for node_id, names in names_by_node.items():
+        activation = quoted_command("pyswarm node update --availability active", node_ref(node_id, hostnames, {}))
+        text = f"{', '.join(sorted(names))} cannot start again on {hostnames[node_id]}, which is paused"
+        warnings.append(escaped(rights_of(client).reworded(f"{text}: to allow that, run {activation}")))
+    return sorted(warnings)
 
 
 def _rfc3339(seconds: str) -> str:
