@@ -20,7 +20,6 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.services.meaning import means_same
 from pyswarm.common.services.published_ports import ports_of
 from pyswarm.common.services.service_versions import is_canary
-from pyswarm.common.services.spec_changes import spec_changes
 from pyswarm.common.types import ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import CANARY_LABEL
 from pyswarm.manager.monitoring.status.slots import MAX_RECOVERY
@@ -55,6 +54,12 @@ def _needs_own_host(spec: ServiceSpec) -> bool:
     """Returns whether no two replicas of a spec can run on one host."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     return any(port.publish_mode == "host" for port in ports) or spec.task_template.placement.max_replicas == 1
+
+
+def _differs(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Returns whether two specs differ in their tasks, ports, labels or replicas."""
+    has_same_rest = (ports_of(old), old.labels, old.mode) == (ports_of(new), new.labels, new.mode)
+    return not (has_same_rest and means_same(old.task_template, new.task_template))
 
 
 class Applications:
@@ -243,7 +248,8 @@ class VersionWalk:
         """
         view = self.world.store.view
         tasks = view.tasks.by_service(view.services.find(WEB).id)
-        is_unplaced = any(task.is_wanted and task.lacks_node and not task.may_lack_node for task in tasks)
+        unplaced = (task for task in tasks if task.is_wanted and task.lacks_node and not task.replaces)
+        is_unplaced = any(not task.may_lack_node for task in unplaced) and self._update_state() != "paused"
         waits_for_added = self.clients.way == STACK and is_unplaced and not self._has_room()
         if result.is_ok is None and not (self._waits_for_host() or waits_for_added):
             self._fail("rule 3: the command has not ended")
@@ -465,7 +471,7 @@ class VersionWalk:
         entry = self._history()[-1]
         now = self._specs()
         # Specs that differ only in written defaults give no line.
-        has_changed = now.keys() != specs.keys() or any(spec_changes(specs[key], now[key]) for key in now)
+        has_changed = now.keys() != specs.keys() or any(_differs(specs[key], now[key]) for key in now)
         if entry["Number"] > history[-1]["Number"] and has_changed:
             lines = [line for line in self.clients.get("/pyswarm/timeline") if line["Stack"] == "app"]
             texts = [line["Text"] for line in lines if line["Kind"] in ("change", "deployment")]
