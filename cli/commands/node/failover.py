@@ -16,7 +16,7 @@ from pyswarm.cli.shared.messages import advise, conclude, warn_last
 from pyswarm.cli.shared.output import emit, emit_lines, fail_with, note, warn
 from pyswarm.cli.shared.unread_stores import repeat_last, unread_store_warnings
 from pyswarm.cli.tasks.progress.operation import wait_ended
-from pyswarm.common.errors import UpdateOutOfSequence
+from pyswarm.common.errors import NotFound, UpdateOutOfSequence
 from pyswarm.common.text import escaped
 
 #: How many plans are tried. A plan changes when a node goes down or a backup is found, which does not go on for
@@ -104,6 +104,17 @@ def _confirm(client: Client, hostname: str, *, force: bool) -> None:
         raise CliError("nothing was failed over")
 
 
+def _services_with_volumes_on(client: Client, node_id: str) -> set[str]:
+    """Returns the names of the services that still have volumes on a lost node."""
+    try:
+        return {service["Name"] for service in _plan(client, node_id)["Services"] if service["Volumes"]}
+    except DaemonError as exc:
+        # The managers know a removed node only as long as it has volumes.
+        if exc.code != NotFound.code:
+            raise
+        return set()
+
+
 def _wait(client: Client, plan: Any, operation: Any) -> None:
     """Waits until a node's failover has ended, and until each service that it has moved is up, has failed or is
     stuck. Jobs and services that the plan shows as blocked are not waited for. Raises CliError if the failover was
@@ -115,7 +126,7 @@ def _wait(client: Client, plan: Any, operation: Any) -> None:
     stuck = {service["Name"] for service in plan["Services"] if service["Outcome"] == "blocked"}
     if ended["State"] == "failed":
         # The services whose volumes are still to be moved would be waited for in vain.
-        stuck |= {service["Name"] for service in _plan(client, plan["NodeID"])["Services"] if service["Volumes"]}
+        stuck |= _services_with_volumes_on(client, plan["NodeID"])
     errors = wait_until_settled(client, [name for name in ended.get("Result", "").split() if name not in stuck])
     if ended["State"] == "failed":
         errors.append(f"Error: the failover of {plan['Hostname']} is incomplete: {ended['Error']}")

@@ -154,6 +154,16 @@ def test_a_service_continues_once_its_constraint_is_removed(world: World, change
     assert running_data(world) == {"app_data": (1,)}
 
 
+def test_an_incomplete_failover_of_a_removed_node_waits_and_says_what_is_left(world: World) -> None:
+    host = backed_up(world)
+    run(world, f"service create -d --name tied --constraint node.hostname=={host.name} db")
+    lose(world, host)
+    run(world, f"node rm --force {host.node_id}")
+    output = run(world, f"node failover -f {host.node_id}", is_ok=False)
+    assert "app_db: 1/1 running" in output
+    assert "is incomplete: tied cannot continue" in output
+
+
 def test_an_update_that_has_waited_too_long_for_the_host_goes_on(world: World) -> None:
     lose(world, host := backed_up(world))
     up(world, {"volumes": ["data:/data"], "environment": {"CHANGED": "1"}})
