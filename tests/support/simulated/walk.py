@@ -24,6 +24,8 @@ from support.simulated.world import simulated_swarm
 
 _MAX_REPAIRS, _REPAIR_S = 10, 20.0
 _DATABASE_STOP_S = 3.0
+#: How ``compose up`` refuses until the paths of a removed host are failed over or given up.
+_HOST_HAS_LEFT = "which has left the swarm: run"
 
 
 class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, UndoingSteps, UnnamedSteps):
@@ -80,12 +82,17 @@ class Walk(ManagerSteps, PathSteps, ServiceSteps, RemedySteps, RemovalSteps, Und
         self._pass(_REPAIR_S)
         self.layouts.remove_unused_links()
         self.unpin()
+        is_refused = _HOST_HAS_LEFT in self.admin.output
         for _ in range(_MAX_REPAIRS):
             self._pass(_REPAIR_S)
             if not self._waiting():
                 return
             with suppress(Impossible):
                 self.follow_advice()
+            if is_refused:
+                # The constraint stays deployed until the user repeats the refused ``up``.
+                self.unpin()
+                is_refused = _HOST_HAS_LEFT in self.admin.output
         self.log += [f"{task.service_name}.{task.slot} waits: {task.status.err}" for task in self._waiting()]
         self.model.violations.append("tasks wait, and what is suggested does not help")
 
