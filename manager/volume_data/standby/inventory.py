@@ -34,7 +34,7 @@ from pyswarm.manager.resources.volume_records.outdated import (
     outdated_copies,
 )
 from pyswarm.manager.resources.volume_records.successors import continue_as, succeeded_by
-from pyswarm.manager.volume_data.operations.steps import Order, result_of
+from pyswarm.manager.volume_data.operations.steps import Order, result_of, running_on
 from pyswarm.manager.volume_data.standby.decisions import ReplicaAction, ReplicaStep, steps_for
 from pyswarm.manager.volume_data.standby.orders import ReplicaOrders, update_state, volume_of
 from pyswarm.manager.volume_data.standby.rounds import Rounds
@@ -93,7 +93,9 @@ class ReplicaInventory:
             except PyswarmError as exc:
                 errors.append(exc)
 
-        for replica in await self._replicas(node_id, _KEY):
+        expected = [v for v in self._store.view.volumes.values() if v.replication.standby_node_id == node_id]
+        replicas = await self._replicas(node_id, _KEY)
+        for replica in replicas:
             if succeeded_by(self._store.view, replica.uid, replica.name) is not None:
                 await self._store.update(partial(continue_as, replica.uid, replica.name), reason="successor")
             needs_original = replica.is_unused or _is_unwanted_copy(
@@ -127,9 +129,27 @@ class ReplicaInventory:
         for volume in list(self._store.view.volumes.values()):
             if volume.replication.newer_node_id == node_id and volume.id not in newer:
                 await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=""))
+        listed_uids = {replica.uid for replica in replicas}
+        for volume in expected:
+            if volume.uid not in listed_uids:
+                await self._forget_standby(volume, node_id)
         if errors:
             raise errors[0]
         return all(attempt.failure is None for attempt in attempts)
+
+    async def _forget_standby(self, volume: Volume, node_id: str) -> None:
+        """Stores that the node no longer has the volume's standby, so that no failover counts on it. ``volume`` is
+        the record from before the node was asked.
+        """
+
+        def without(stored: Volume) -> Replication:
+            # A round or an operation may have changed the copies since the node has listed them.
+            is_unchanged = stored.replication.copied_at == volume.replication.copied_at
+            if is_unchanged and running_on(self._store.view, stored.id) is None:
+                return _without_copy(stored.replication, node_id)
+            return stored.replication
+
+        await update_state(self._store, volume, without)
 
     async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
         """Has a node rename the outdated copy of a volume that a failover has left there, and then deletes the
@@ -225,6 +245,6 @@ def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
 
 def _without_copy(state: Replication, node_id: str) -> Replication:
     """Returns a volume's replication state without its asynchronous standby if that is on the node. It is for a
-    standby that was turned into a mountable volume, and so is no standby any more.
+    standby that is gone or was turned into a mountable volume.
     """
     return replace(state, standby_node_id="", copied_at=None) if state.standby_node_id == node_id else state

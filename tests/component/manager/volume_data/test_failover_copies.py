@@ -159,3 +159,17 @@ RECORDS = {
 def test_the_encoding_has_not_changed(kind: str) -> None:
     golden = Path(__file__).parents[3] / "golden" / "state" / f"failover_{kind}_v4.hex"
     assert entry.decode_object(kind, msgspec.Raw(bytes.fromhex(golden.read_text()))) == RECORDS[kind]
+
+
+def test_a_standby_that_its_host_no_longer_has_is_not_offered(user: User) -> None:
+    first = user.up_with_backup(STANDBY)
+    user.world.wait(40)
+    (standby,) = (host for host in user.world.hosts if host.standbys)
+    user.lose(first)
+    user.lose(standby)
+    standby.standbys.clear()
+    user.bring_back(standby)
+
+    user.run(f"node failover --force {first.name}")
+
+    assert user.started_on[-1] == (1,)
