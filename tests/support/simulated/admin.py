@@ -29,6 +29,8 @@ DIFFERENT_MOMENTS = "different moments"
 _SAVE = "save"
 #: Begins the remedy for a directory that the swarm does not know, as after the swarm's own restore.
 _RENAME = "rename it there"
+#: Begins the second way to continue with a path that has moved since the backup of the swarm.
+_KEEP_EARLIER = "or keep the earlier data"
 
 
 def suggested_in(text: str) -> list[list[str]]:
@@ -356,14 +358,29 @@ class Admin:
         self._world.run(self._world.restore_swarm(self._swarm_backup))
 
     def follow_advice(self, task: Task) -> None:
-        """Runs the first command that a waiting task's error suggests, and clears the way for its repetition."""
+        """Runs the first command that a waiting task's error suggests, and clears the way for its repetition.
+        If that would adopt a path that its host has lost, keeps the earlier data, as the error offers too.
+        """
         self._log.append(f"{task.service_name}.{task.slot} waits: {task.status.err}")
         if (commands := suggested_in(task.status.err)) and not self.follow(commands[0]):
+            if _KEEP_EARLIER in task.status.err and self._lacks_adopted_path(commands[0]):
+                self.follow(commands[-1])
+                return
             for cause, remedy in sorted(set(problems_in(self.output))):
                 if remedy.startswith(_SAVE):
                     self.follow_remedy(remedy)
                 elif remedy.startswith(_RENAME):
                     self._rename(cause.split()[0])
+
+    def _lacks_adopted_path(self, argv: list[str]) -> bool:
+        """Returns whether the last command, ``argv``, was a ``volume adopt`` that was refused for a path that is
+        really not on the host's disk.
+        """
+        found = re.search(r"get (\S+): no such volume|has no volume (\S+), which is used together", self.output)
+        if argv[:2] != ["volume", "adopt"] or found is None:
+            return False
+        where, _ = split_ref(argv[2])
+        return (found[1] or found[2]) not in self._world.host(where).volumes
 
     def _rename(self, ref: str) -> None:
         """Renames the path ``HOST:PATH`` to ``PATH.old``, as ``mv`` on that host would."""
@@ -396,8 +413,9 @@ class Admin:
         that volume exists. A path is renamed instead, as the error advises. Returns whether the name was freed.
         """
         ref = on_host(hostname, volume.spec.name)
-        if f"{volume.spec.name} is not empty: move it away" in self.output:
-            self._rename(ref)
+        # The path that is in the way may be another one that moves together with this volume.
+        if found := re.search(r"(/\S*) is not empty: move it away", self.output):
+            self._rename(on_host(hostname, found[1]))
             return True
         is_taken = "exists already" in self.output
         return is_taken and self.run("volume", "backup", ref) and self.run("volume", "rm", ref)
