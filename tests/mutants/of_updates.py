@@ -230,7 +230,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "resumed-by-scaling",
         "a paused update stays so when the service is scaled",
         "after_change",
-        "    if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service):\n",
+        "    if kind is ChangeKind.SCALE_OR_LABELS and is_unfinished(service) and not ends_pause:\n",
         "    if False:\n",
         f"{UPDATES}::test_a_paused_update_is_resumed_by_the_same_spec_but_not_by_scaling",
     ),
