@@ -60,7 +60,7 @@ class RuleListings:
         That transaction must change nothing that a reader of the listings compares.
         """
         with self._lock:
-            self._current()
+            self._current()  # This drops the listings that an earlier transaction has outdated.
             yield
             if self._generation is not None:
                 after = next_nft_generation(self._generation)
