@@ -37,6 +37,7 @@ from pyswarm.manager.control.volumes.paths import require_unused
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import give_up_volume, release_volume, volume_id
 from pyswarm.manager.resources.volume_records.dataset import Dataset
+from pyswarm.manager.resources.volume_records.groups import next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volume_records.losses import removal_notes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, stand_in
@@ -255,8 +256,7 @@ def _awaits_replica(view: View, volume: Volume) -> bool:
         return False
     if any(t.is_wanted and t.is_placed for t in view.tasks.by_slot(service.id, mount.slot or volume.node_id)):
         return False
-    specs = (version.spec for version in versions_of(service).running)
-    tasks = (replace(stand_in(spec, mount.slot, volume.node_id), service_id=service.id) for spec in specs)
+    tasks = (next_task(service, mount.slot, volume.node_id, version) for version in versions_of(service).running)
     return any(with_image_volumes([volume], task) != task for task in tasks)
 
 
