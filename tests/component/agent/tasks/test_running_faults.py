@@ -98,7 +98,10 @@ async def test_a_port_that_closes_with_a_stopped_sidecar_is_no_fault_of_its_owne
     sidecar = replace(sidecar, spec=spec, network_container=owner.container_name)
     async with bench(tmp_path, assigned=[owner, sidecar]) as node:
         await node.reaches(sidecar, S.RUNNING)
+        await node.reaches(owner, S.RUNNING)
         assert await faults_after(node, owner, OPEN) == [None]
+        # A periodic check may still be under way, and must not find the port open after the sidecar has ended.
+        node.overlay.queues = CLOSED
         await node.worker.incremental([wanted(sidecar, S.SHUTDOWN)])
         await node.reaches(sidecar, S.SHUTDOWN)
         assert set(await faults_after(node, owner, *[CLOSED] * 6)) == {None}
