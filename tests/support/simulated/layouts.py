@@ -92,9 +92,9 @@ class Layouts:
             is_done = self._admin.fail_over_node(lost.node_id)
         self._check_restores(begun)
         self._check(is_planned or not is_done, "the failover has done what its dry run had refused")
-        self._check(
-            not is_planned or "cannot continue" not in self._admin.output, "the failover has refused its plan"
-        )
+        # The command also explains why a service of an earlier failover waits for another host.
+        is_refused = re.search("is incomplete: .*cannot continue", self._admin.output)
+        self._check(not (is_planned and is_refused), "the failover has refused its plan")
 
     def ask_status_and_replace(self, backup: Backup, volume: Volume) -> None:
         self._settle()
