@@ -248,16 +248,20 @@ def _names_before_placement(view: View) -> set[str]:
 
 
 def _awaits_replica(view: View, volume: Volume) -> bool:
-    """Returns whether the volume was made for a ``VOLUME`` of an image, and a replica that has no placed task
-    would get it. No service's spec names such a volume.
+    """Returns whether a replica that has no placed task would get the volume back, as after its service was
+    removed and created again with fewer replicas.
     """
-    mount = volume.spec.image_mount
-    if mount is None or (service := view.services.by_name(mount.service_name)) is None:
-        return False
-    if any(t.is_wanted and t.is_placed for t in view.tasks.by_slot(service.id, mount.slot or volume.node_id)):
-        return False
-    tasks = (next_task(service, mount.slot, volume.node_id, version) for version in versions_of(service).running)
-    return any(with_image_volumes([volume], task) != task for task in tasks)
+    # A restored volume has no claims, but still names its replica if it was made for a ``VOLUME`` of an image.
+    for former in filter(None, (*volume.claims, volume.spec.image_mount)):
+        if (service := view.services.by_name(former.service_name)) is None:
+            continue
+        if any(t.is_wanted and t.is_placed for t in view.tasks.by_slot(service.id, former.slot or volume.node_id)):
+            continue
+        for version in versions_of(service).running:
+            task = with_image_volumes([volume], next_task(service, former.slot, volume.node_id, version))
+            if any(spec.name == volume.spec.name for spec in named_volumes(task)):
+                return True
+    return False
 
 
 def _is_cache(volume: VolumeInfo) -> bool:

@@ -78,6 +78,24 @@ def test_a_prune_spares_the_image_volumes_that_replicas_would_get_again(
     assert left == ([] if is_hidden else [(1, 3), (2, 4)])
 
 
+@pytest.mark.parametrize("source", ["data-{{.Task.Slot}}", "data"])
+@pytest.mark.parametrize(("replicas", "is_mounted"), [(0, True), (1, True), (1, False)])
+def test_a_prune_spares_the_named_volumes_that_replicas_would_get_again(
+    world: World, source: str, replicas: int, is_mounted: bool
+) -> None:
+    create = "service create -d --no-resolve-image --name db --replicas-max-per-node 1"
+    mount = f"--mount source={source},target=/data"
+    run(world, f"{create} {mount} --replicas 2 db")
+    for number, volume in enumerate(each for host in world.hosts for each in host.volumes.values()):
+        volume.data = (number,)
+    run(world, "service rm db")
+    run(world, f"{create} {mount if is_mounted else ''} --replicas {replicas} db")
+    run(world, "volume prune --all --force")
+    run(world, "service scale -d db=2")
+    left = sorted(each.data for host in world.hosts for each in host.volumes.values())
+    assert left == ([(0,), (1,)] if is_mounted else [])
+
+
 def test_a_database_waits_until_that_of_a_removed_service_has_ended(
     world: World, model: Model, host: Host
 ) -> None:
