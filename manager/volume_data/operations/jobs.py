@@ -13,6 +13,7 @@ from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.volume_data.operations.numbering import NUMBERS_PER_ERA, counted_number
 from pyswarm.manager.volume_data.operations.steps import Order
+from pyswarm.proto.jobs import NOTHING
 from pyswarm.proto.queries import RUN_JOB
 
 #: How long a node may be unreachable by default, as during a reboot, before its job is given up.
@@ -107,16 +108,22 @@ class JobRunner:
     async def _follow(
         self, order: Order, key: str, sequence: int, position: int, on_status: OnStatus, unreachable_s: float
     ) -> bytes:
-        """Polls one job until it ends, and returns its result. A node that does not answer is retried for
-        ``unreachable_s``.
+        """Polls one job until it ends, and returns its result. If its node or its witness does not answer, it is
+        retried for ``unreachable_s``.
         """
         status, heard_s, name = NodeJobStatus(), self._clock.monotonic(), order.node_id
         while not status.ended:
             node = self._store.view.nodes.get(order.node_id)
             if node is None:
                 raise FailedPrecondition(f"node {name} was removed from the swarm")
-            name, waits_for = node.display_name, ""
+            waits_for = ""
             try:
+                if order.witness:
+                    name = self._store.view.nodes.display_name(order.witness)
+                    # Under the same key, the empty job would be taken for the witness's own job in this step.
+                    empty = Order.of(order.witness, NOTHING, None)
+                    await self._queries.ask(order.witness, RUN_JOB, self._job_order(empty, f"{key}-witness", 0))
+                name = node.display_name
                 status = await self._queries.ask(node.id, RUN_JOB, self._job_order(order, key, sequence))
                 heard_s = self._clock.monotonic()
             except NotLeader:

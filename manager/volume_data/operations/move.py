@@ -441,8 +441,8 @@ def _why_not_started(task: Task) -> str:
 
 
 def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
-    """Returns the last step of a move, which removes the named volumes that were copied from the source. If it
-    cannot, the move completes with a warning.
+    """Returns the last step of a move, which removes the named volumes that were copied from the source, while
+    the target answers. If it cannot, the move completes with a warning.
     """
     source, target = view.nodes.display_name(move.source_id), view.nodes.display_name(move.target_id)
     removed = replace(move, volumes=tuple(moved for moved in move.volumes if not is_path(moved.name)))
@@ -465,7 +465,7 @@ def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
     if any(volume_id(move.source_id, name) in view.volumes for name in names):
         return Run((), lambda _tx, _results: kept("another task uses it"))
     orders = [
-        _order_for_all(move.source_id, actions.REMOVE_MOVED, removed),
+        _order_for_all(move.source_id, actions.REMOVE_MOVED, removed)._replace(witness=move.target_id),
         _order_for_all(move.target_id, actions.DISCARD_MOVE, move),
     ]
     return Run(orders, lambda _tx, _results: done, on_error=lambda error: kept(str(error)))

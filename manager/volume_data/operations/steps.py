@@ -48,6 +48,9 @@ class Order(NamedTuple):
     action: str
     body: bytes = b""
     peer: str = ""
+    #: For a job that deletes a copy, the node that has the other one. It must answer each time before the order is
+    #: sent, because the store has a dead node as ready for a while, above all after an election.
+    witness: str = ""
 
     @staticmethod
     def of(node_id: str, action: JobKind[Request, Any], request: Request, peer: str = "") -> "Order":

@@ -1,6 +1,7 @@
 """Moves and drains with the leader's real loops in virtual time. The nodes' jobs are scripted."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -11,8 +12,11 @@ from support.swarm import service_spec
 from pyswarm.common.causes import Stage
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.types import NodeAvailability, NodeStatus, ServiceExtras, TaskState
-from pyswarm.common.types.operation import OperationState
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus, OperationState
+from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.volume_data.operations import move
+from pyswarm.manager.volume_data.operations.jobs import UNREACHABLE_S, JobRunner
+from pyswarm.manager.volume_data.operations.steps import Order
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
@@ -80,6 +84,57 @@ async def test_a_source_that_cannot_be_removed_is_a_warning(hosts: Hosts) -> Non
     ended = await hosts.ended(await hosts.move())
     assert (ended.state, hosts.place()) == (OperationState.COMPLETED, "h2")
     assert "pyswarm volume rm h1/data h1/wal" in ended.warnings[0]
+
+
+class PolledHosts(Hosts):
+    """Hosts that get their jobs through the real job runner. Those in ``silent`` do not answer, although the store
+    has them as ready.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.silent: set[str] = set()
+
+    async def run(self, key: str, sequence: int, orders: Sequence[Order], **options: Any) -> list[bytes]:
+        broker: Any = self
+        without_streams = [order._replace(peer="") for order in orders]
+        return await JobRunner(self.store, broker, self.clock, "").run(key, sequence, without_streams, **options)
+
+    async def ask(self, node_id: str, _query: object, order: JobOrder) -> NodeJobStatus:
+        if node_id.removeprefix("node-") in self.silent:
+            raise NodeUnreachable("the node does not answer")
+        results = await super().run(order.key, order.sequence, [Order(node_id, order.action, order.body)])
+        return NodeJobStatus(ended=True, result=results[0])
+
+
+@pytest.mark.parametrize("has_election", [False, True])
+@pytest.mark.parametrize("target_returns", [False, True])
+async def test_the_source_stays_while_the_target_does_not_answer(has_election: bool, target_returns: bool) -> None:
+    hosts = PolledHosts()
+    await hosts.start(1)
+    try:
+        await hosts.service("db", "data")
+        await hosts.add("h2")
+        op = await hosts.move()
+        await hosts.reach(op, Stage.STARTING_ON_TARGET)
+        hosts.silent = {"h1"}
+        await hosts.reach(op, Stage.REMOVING_SOURCE)
+        await hosts.clock.advance(2 * JOB_S)
+        hosts.silent = {"h1", "h2"}
+        await hosts.clock.advance(2 * JOB_S)
+        if has_election:
+            await hosts.depose()
+            hosts.lead()
+        hosts.silent = {"h2"}
+        await hosts.clock.advance(10 if target_returns else UNREACHABLE_S + 10)
+        assert ("remove", "h1", "h2") not in hosts.jobs
+        hosts.silent = set()
+        ended = await hosts.ended(op)
+        assert (ended.state, ("remove", "h1", "h2") in hosts.jobs) == (OperationState.COMPLETED, target_returns)
+        kept = "the old copy stays (h2: the node does not answer); remove it with 'pyswarm volume rm h1/data'"
+        assert ended.warnings == (() if target_returns else (kept,))
+    finally:
+        await hosts.stop()
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
