@@ -110,7 +110,7 @@ def list_rows(
 
 def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, missing: str | None) -> None:
     """Fetches each of ``refs`` with ``get``, and prints the objects as a JSON array or through the template
-    ``form``.
+    ``form``. ``missing`` is the kind of the objects, such as ``task``.
 
     Objects that do not exist are reported at the end, and make the command fail. The message is "No such
     ``missing``", or the daemon's own if ``missing`` is None.
@@ -128,7 +128,7 @@ def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, mi
             errors.append(f"{exc.prefix}{exc}" if missing is None else f"Error: No such {missing}: {ref}")
     if template is not None:
         for obj in found:
-            emit(template.render(obj))
+            emit(template.render_object(obj, missing or ""))
     else:
         emit(json.dumps(found, indent=4, ensure_ascii=False))
     fail_with(errors)

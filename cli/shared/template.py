@@ -15,6 +15,33 @@ from pyswarm.common.text import escaped
 
 _ESCAPES = (("\\t", "\t"), ("\\n", "\n"), ("\\r", "\r"))
 
+#: Go's nil slice and nil map, which are empty, and ``null`` in JSON.
+_NIL_LIST: list[Any] = []
+_NIL_MAP: dict[str, Any] = {}
+#: The zero values of Docker's commonly used fields that the API's JSON leaves out. They are listed by the key of
+#: the enclosing object or list, or by the kind of object for a field at the top.
+_ZERO_VALUES: dict[str, dict[str, Any]] = {
+    "task": {"Slot": 0, "NodeID": "", "NetworksAttachments": _NIL_LIST},
+    "ManagerStatus": {"Leader": False},
+    "Status": {"Message": "", "Err": ""},
+    "UpdateStatus": {"State": "", "Message": ""},
+    "Endpoint": {"Ports": _NIL_LIST, "VirtualIPs": _NIL_LIST},
+    "EndpointSpec": {"Ports": _NIL_LIST},
+    "PortStatus": {"Ports": _NIL_LIST},
+    "Ports": {"Name": "", "PublishedPort": 0},
+    "TaskTemplate": {"Networks": _NIL_LIST},
+    "Placement": {"Constraints": _NIL_LIST, "Preferences": _NIL_LIST, "MaxReplicas": 0},
+    "Limits": {"NanoCPUs": 0, "MemoryBytes": 0, "Pids": 0},
+    "Reservations": {"NanoCPUs": 0, "MemoryBytes": 0},
+    "ContainerSpec": {
+        "Labels": _NIL_MAP,
+        **dict.fromkeys(("Command", "Args", "Env", "Mounts", "Secrets", "Configs", "Hosts"), _NIL_LIST),
+        **dict.fromkeys(("Hostname", "Dir", "User", "StopSignal"), ""),
+        **dict.fromkeys(("TTY", "ReadOnly"), False),
+    },
+    "Mounts": {"Source": "", "ReadOnly": False},
+}
+
 
 class FormatError(CliError):
     """A ``--format`` template cannot be parsed, or fails while it is rendered, for example because it asks for a
@@ -49,8 +76,32 @@ def _with_texts(value: Any, convert: Callable[[str], str]) -> Any:
     return convert(value) if isinstance(value, str) else value
 
 
+class _Fields(dict[str, Any]):
+    """A JSON object in which an omitted field has its zero value, but only when it is asked for by name."""
+
+    key: str
+
+    def __missing__(self, name: str) -> Any:
+        return _ZERO_VALUES[self.key][name]
+
+
+def _with_zero_values(value: Any, key: str) -> Any:
+    """Returns a copy of a JSON value in which a template finds the zero values of omitted fields, as it does in
+    the structs of Docker's client. ``key`` is the value's key, or the kind of a whole object, such as ``task``.
+    """
+    if isinstance(value, list):
+        return [_with_zero_values(item, key) for item in value]
+    if not isinstance(value, dict):
+        return value
+    fields = _Fields({name: _with_zero_values(item, name) for name, item in value.items()})
+    fields.key = key
+    return fields
+
+
 def to_json(value: Any) -> str:
     """Returns the value as JSON without spaces, as Go writes it."""
+    if value is _NIL_LIST or value is _NIL_MAP:
+        return "null"
     return json.dumps(_with_texts(value, _original), separators=(",", ":"), ensure_ascii=False)
 
 
@@ -99,6 +150,12 @@ class Template:
             ).text
         except TemplateError as exc:
             raise FormatError(f"template: {exc}") from exc
+
+    def render_object(self, data: Any, kind: str) -> str:
+        """Returns the template's output for an object of the API, such as a ``task``. Its omitted fields have
+        their zero values.
+        """
+        return self.render(_with_zero_values(data, kind))
 
     def render_row(self, data: Any) -> str:
         """Returns the template's output for one row of a list. Control characters in the data are escaped first,

@@ -247,11 +247,12 @@ class _Run:
                 self.read.add(f"{value.path}.{name}")
             return found
         if isinstance(value, Mapping):
-            if name not in value:
+            try:
+                return value[name]
+            except KeyError:
                 if self._missing_allowed:
                     return None
-                raise TemplateError(f'map has no entry for key "{name}"')
-            return value[name]
+                raise TemplateError(f'map has no entry for key "{name}"') from None
         raise UnknownField(f"can't evaluate field {name} in type {type_name(value)}")
 
     def _shown(self, value: Any) -> str:

@@ -78,3 +78,33 @@ def test_control_characters_in_texts_of_other_hosts_are_escaped(capsys: pytest.C
     display = Display(quiet=False)
     display.set("1/1", "\x1b[2J\nx")
     assert capsys.readouterr().out == "1/1: \\u001b[2J\\u000ax\n"
+
+
+_INSPECTED = {
+    "node": {"ManagerStatus": {"Addr": "h2:2377"}, "Status": {"State": "ready"}, "Spec": {"Labels": {}}},
+    "service": {"Spec": {"TaskTemplate": {"ContainerSpec": {"Mounts": [{"Target": "/a"}]}, "Placement": {}}}},
+    "task": {"Status": {"Message": "started"}, "Spec": {"ContainerSpec": {"User": "app"}}},
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "form", "expected"),
+    [
+        ("node", "{{.ManagerStatus.Leader}}", "false"),
+        ("node", "{{with .ManagerStatus}}{{json .Leader}} {{eq .Leader false}}{{end}}", "false true"),
+        ("node", "[{{.Status.Message}}]", "[]"),
+        ("node", "{{json .ManagerStatus}}", '{"Addr":"h2:2377"}'),
+        ("node", "{{.Spec.Labels.Leader}} {{.Slot}}", "<no value> <no value>"),
+        ("service", "{{.Spec.TaskTemplate.Placement.Constraints}}", "[]"),
+        ("service", "{{json .Spec.TaskTemplate.Placement.Constraints}}", "null"),
+        ("service", "{{range .Spec.TaskTemplate.ContainerSpec.Mounts}}{{.ReadOnly}}{{end}}", "false"),
+        ("service", '[{{index .Spec.TaskTemplate.ContainerSpec.Labels "a"}}]', "[]"),
+        ("task", "{{.Slot}} [{{.NodeID}}{{.Status.Err}}]", "0 []"),
+        ("task", "{{.Status.Message}} {{.Spec.ContainerSpec.User}}", "started app"),
+    ],
+)
+def test_an_inspect_template_reads_omitted_fields_as_zero_values(
+    capsys: pytest.CaptureFixture[str], kind: str, form: str, expected: str
+) -> None:
+    output.inspect([kind], _INSPECTED.get, form, kind)
+    assert capsys.readouterr().out == expected + "\n"
