@@ -185,8 +185,9 @@ def _stops_until(view: View, task: Task, since: datetime) -> datetime:
     told_at, has_stopped = event_at(task, STOPPED), task.status.state is TaskState.SHUTDOWN
     if told_at is None or not (has_stopped or is_stopping(view, task)):
         return EPOCH
-    if has_run(task) and told_at - since > OUTAGE_GRACE:
-        return EPOCH  # The replica was lost with its node, long before the stop.
+    if told_at - since > OUTAGE_GRACE and (has_run(task) or has_stopped):
+        # The replica was down long before the stop. Only a container whose slow start is cut short gets its time.
+        return EPOCH
     deadline = told_at + timedelta(seconds=task.stop_timeout_s)
     return (min(deadline, ended_at(task)) if has_stopped else deadline) + STEP_TIME
 

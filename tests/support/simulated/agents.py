@@ -99,9 +99,6 @@ class Network(QueryBroker):
         if query in (queries.FOREIGN_USE, queries.MARK_MOVED_PATHS):
             # The leader asks this at intervals. Drawing its delays would change what every seed stands for.
             return self._answer(self.reach(node_id), query, request)
-        if query is queries.RUN_JOB and request.key.endswith("-witness"):
-            # The question whether a move's target is alive draws no delays, for the same reason.
-            return self._answer(self.reach(node_id), query, request)
         if query is queries.INSPECT_PATHS and (inspection_s := self.reach(node_id).inspection_s):
             timeout_s = min(QUERY_TIMEOUT_S + extra_s, at_most_s)
             await self._clock.sleep(min(inspection_s, timeout_s))

@@ -123,6 +123,18 @@ def test_tasks_that_replace_each_other_do_not_restart_the_time() -> None:
     assert status_of(WEB, old(3000), stuck(5)).healthy, "the service was stopped in between"
 
 
+def test_the_replacement_of_a_task_that_never_ran_does_not_excuse_an_outage() -> None:
+    ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
+    replaced = replace(old(5), status=ended, created_at=ago(100))
+    status = status_of(WEB, old(100), replaced, stuck(5, TaskState.PENDING))
+    assert (status.healthy, [problem.since for problem in status.problems]) == (False, [ago(100)])
+
+
+def test_a_task_that_is_replaced_during_a_slow_start_may_take_its_stop_grace_period() -> None:
+    stopping = replace(old(5), status=starting(WEB, age_s=100).status, created_at=ago(100))
+    assert status_of(WEB, stopping, stuck(5, TaskState.READY, desired_state=TaskState.READY)).healthy
+
+
 def test_updates_do_not_renew_the_time_for_a_first_image() -> None:
     ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
     earlier = [task(WEB, ended, age_s=age_s, desired_state=TaskState.SHUTDOWN) for age_s in (59, 61)]
