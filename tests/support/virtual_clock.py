@@ -3,6 +3,13 @@
 import asyncio
 import heapq
 import itertools
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
+from contextlib import contextmanager
+from typing import Any
+from unittest.mock import patch
+
+from support.deadline import Deadline
 
 #: How many rounds of the event loop count as "everything has reacted": a change crosses the queue of proposals,
 #: the store, watches and loops, each a few rounds. Rounds take microseconds.
@@ -65,3 +72,41 @@ class VirtualClock:
             await self.settle()
         self._elapsed_s = target_s
         await self.settle()
+
+
+class ThreadAwareClock(VirtualClock):
+    """A virtual clock on which calls in threads take no time.
+
+    A plain virtual clock can pass minutes before a thread has even started, so that the timers which follow the
+    thread's result are set too late.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        #: A test that makes a thread hang while time passes turns this off.
+        self.waits_for_threads = True
+        self._calls: set[asyncio.Future[Any]] = set()
+
+    @contextmanager
+    def watching_threads(self) -> Iterator[None]:
+        """Has the clock wait for the calls that the running loop hands to executors, as ``to_thread`` does."""
+        loop = asyncio.get_running_loop()
+        run_in_executor = loop.run_in_executor
+
+        def watched(executor: Executor | None, work: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:
+            call = run_in_executor(executor, work, *args)
+            self._calls.add(call)
+            call.add_done_callback(self._calls.discard)
+            return call
+
+        with patch.object(loop, "run_in_executor", watched):
+            yield
+
+    async def settle(self) -> None:
+        """Lets everything happen that can without time passing, also in threads."""
+        await super().settle()
+        deadline = Deadline(10)
+        while self._calls and self.waits_for_threads:
+            await asyncio.wait(self._calls, timeout=1)
+            assert not deadline.is_over, "the clock cannot move, because calls in threads do not end"
+            await super().settle()

@@ -30,7 +30,7 @@ from support.fake_engine import FakeEngine
 from support.fake_folders import FakeFolders
 from support.saved_logs import saved_logs
 from support.sized_volumes import plain_volumes
-from support.virtual_clock import VirtualClock
+from support.virtual_clock import ThreadAwareClock
 
 S = TaskState
 NODE = new_id()
@@ -44,7 +44,7 @@ SWARM_SOCKET = "/run/swarm.sock"
 
 class WorkerBench:
     """An agent's task worker and engine monitor on a fake engine, without a session with a leader. Time passes
-    only when a test says so.
+    only when a test says so, and not while the worker waits for a thread.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class WorkerBench:
         self.engine = engine
         self.folders = folders
         self.overlay = overlay
-        self.clock = VirtualClock()
+        self.clock = ThreadAwareClock()
         self.is_saturated = False
         self.collectors = CollectorRegistry()
         self.reports = StatusReports(lambda ids: self.is_saturated and self.worker.are_in_burst(ids))
@@ -135,13 +135,14 @@ async def bench(
     assigned: Iterable[Assignment] | None = None,
 ) -> AsyncIterator[WorkerBench]:
     made = WorkerBench(folder, engine or FakeEngine(), overlay or RememberingOverlay(), folders or FakeFolders())
-    await made.start()
-    try:
-        if assigned is not None:
-            await made.worker.complete(list(assigned))
-        yield made
-    finally:
-        await made.stop()
+    with made.clock.watching_threads():
+        await made.start()
+        try:
+            if assigned is not None:
+                await made.worker.complete(list(assigned))
+            yield made
+        finally:
+            await made.stop()
 
 
 def wanted(task: Task, desired: S) -> Task:

@@ -108,6 +108,7 @@ async def test_a_hanging_disk_holds_up_no_assignment_and_no_end_of_a_task(
     monkeypatch.setattr(db, "WRITE_LIMIT_S", 0.05)
     task = a_task(NODE)
     async with bench(tmp_path) as node:
+        node.clock.waits_for_threads = False
         try:
             await asyncio.wait_for(node.worker.complete([task]), 10)
             assert "tasks.db has hung for over" in node.journal.error
