@@ -507,12 +507,8 @@ class Worker:
         containers of ended tasks. ``found`` are the engine's containers of this node, and ``task_ids`` are the IDs
         of their tasks.
         """
-        # A container that runs keeps its files, even if it should not run.
-        running = {container.task_id for container in found if container.running}
-        exited = [self._managers[task_id] for task_id in task_ids - running if task_id in self._managers]
-        await self._files.sweep(running, [manager.task for manager in exited if manager.state.ended])
-        unended = {task_id for task_id, manager in self._managers.items() if not manager.state.ended}
-        self._context.single_files.sweep(running | unended)
+        # The containers come first. While the files are swept, a task may end and remove its container, which
+        # would then look like an orphan in ``found``.
         for container in found:
             owner = self._managers.get(container.task_id)
             if owner is None:
@@ -524,6 +520,12 @@ class Worker:
                 # For example, its task was declared orphaned while this host was away.
                 log.info("stopping a container of an ended task", container=container.name)
                 self._tasks.spawn(self._stop(container, cut_off=True), "stop-container")
+        # A container that runs keeps its files, even if it should not run.
+        running = {container.task_id for container in found if container.running}
+        exited = [self._managers[task_id] for task_id in task_ids - running if task_id in self._managers]
+        await self._files.sweep(running, [manager.task for manager in exited if manager.state.ended])
+        unended = {task_id for task_id, manager in self._managers.items() if not manager.state.ended}
+        self._context.single_files.sweep(running | unended)
 
     async def _remove(self, container: ContainerInfo, *, cut_off: bool) -> bool:
         """Stops and removes a container, and returns whether that succeeded. With ``cut_off``, it is disconnected

@@ -4,11 +4,13 @@ import asyncio
 from pathlib import Path
 
 import msgspec
+import pytest
 from support.agents import RememberingOverlay, a_network, a_task, until
 from support.fake_engine import BlockedEngine, FakeEngine, FlakyEngine
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.engine import EngineError
+from pyswarm.agent.secrets.files import TaskFiles
 from pyswarm.agent.tasks.assignments import RemovedObject
 from pyswarm.common.types import HostRoute, Network, PortConfig
 from pyswarm.overlay.api import OverlayError
@@ -363,3 +365,21 @@ async def test_a_restarted_container_runs_only_if_its_task_does(tmp_path: Path) 
         engine.release()
         await b.reaches(task, S.FAILED)
         await until(lambda: not engine.found[task.container_name].running, "the container to be killed")
+
+
+async def test_a_task_that_is_removed_during_an_audit_does_not_count_as_an_orphan(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = a_task(NODE)
+    async with bench(tmp_path, assigned=[task]) as b:
+        await b.reaches(task, S.RUNNING)
+        await b.clock.settle()
+
+        async def slow_sweep(*_: object) -> None:
+            await b.worker.incremental([RemovedObject("task", task.id)])
+            await b.reaches(task, None, passing=False)
+
+        monkeypatch.setattr(TaskFiles, "sweep", slow_sweep)
+        await b.worker.audit()
+        await b.clock.settle()
+        assert (b.engine.count("stop"), b.engine.count("remove")) == (1, 1)
