@@ -7,6 +7,7 @@ attachment. When the container is removed or disconnected, the address is releas
 
 import asyncio
 from contextlib import suppress
+from itertools import accumulate
 
 from pyswarm.agent.engine import Attachment, ContainerInfo, EngineEvent, EngineUnavailable
 from pyswarm.agent.network.networks import UnknownNetwork
@@ -45,7 +46,9 @@ class AttachmentManager(TaskDriver):
         # The ID of the container for which a caller of ``ready`` waits; empty for a new container, None before the
         # call.
         self._awaited: str | None = None
-        self._recheck_delays_s: list[float] = []
+        #: When the checks after the last event are due. They are times and not delays, so that an inspection for
+        #: another reason does not use one up.
+        self._rechecks_due_s: list[float] = []
         #: The address and its network. They are kept here, because the network may be forgotten before the
         #: attachment.
         self._attachment: Attachment | None = None
@@ -72,7 +75,8 @@ class AttachmentManager(TaskDriver):
         that the container was created.
         """
         if self._container_id in ("", event.container_id):
-            self._recheck_delays_s = list(RECHECK_DELAYS_S)
+            now_s = self._context.clock.monotonic()
+            self._rechecks_due_s = [now_s + delay_s for delay_s in accumulate(RECHECK_DELAYS_S)]
             self.changed.set()
 
     def give_up(self) -> None:
@@ -151,6 +155,7 @@ class AttachmentManager(TaskDriver):
         attachment = self._attachment = context.networks.attachments(task)[0]
         # This is read first, because the container may be created while the engine's answer is on its way.
         expects_container = self._expects_container
+        asked_s = context.clock.monotonic()
         container = await context.engine.attached(attachment.network.name, attachment.addr)
         left_s = self._since_s + UNUSED_S - context.clock.monotonic()
         had_container = self.record.status.container_status is not None
@@ -169,8 +174,9 @@ class AttachmentManager(TaskDriver):
         if self._awaited is not None and not self._ready.done():
             await context.networks.require_isolation(task)
             self._ready.set_result(None)
-        if self._recheck_delays_s:
-            return self._recheck_delays_s.pop(0)
+        self._rechecks_due_s = [due_s for due_s in self._rechecks_due_s if due_s > asked_s]
+        if self._rechecks_due_s:
+            return max(0.0, self._rechecks_due_s[0] - context.clock.monotonic())
         return None if container is not None else left_s
 
     def _placeholder(self, container_id: str) -> ContainerInfo:

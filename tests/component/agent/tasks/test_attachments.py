@@ -10,7 +10,7 @@ from support.worker_bench import NODE, S, WorkerBench, bench
 
 from pyswarm.agent.engine import ContainerInfo, EngineError, EngineEvent
 from pyswarm.agent.tasks.assignments import RemovedObject
-from pyswarm.agent.tasks.attachments import RETRY_S, UNUSED_S
+from pyswarm.agent.tasks.attachments import RECHECK_DELAYS_S, RETRY_S, UNUSED_S
 from pyswarm.agent.tasks.worker import UnremovedObjects
 from pyswarm.common.types import Network, NetworkAttachmentSpec, Task, TaskSpec
 from pyswarm.overlay.api import RESOLVER_ADDR
@@ -68,6 +68,21 @@ async def test_a_container_that_soon_disconnects_gives_its_place_back_at_once(tm
         del b.engine.places[NET.spec.name, ADDR]
         b.worker.engine_event(EngineEvent("", "disconnect", b.engine.found["mine"].id))
         await b.reaches(place, S.COMPLETE, passing=False)
+
+
+async def test_other_inspections_do_not_use_up_the_checks_that_follow_an_event(tmp_path: Path) -> None:
+    place = an_attachment()
+    async with bench(tmp_path, assigned=[NET, place]) as b:
+        await b.worker.attached(place.id)
+        b.engine.add("mine", "", "")
+        b.worker.engine_event(EngineEvent("", "connect", b.engine.found["mine"].id))
+        for _ in RECHECK_DELAYS_S:
+            await b.clock.settle()
+            b.worker.check_address(ADDR)
+        await b.clock.settle()
+        b.engine.places[NET.spec.name, ADDR] = "mine"
+        await b.clock.advance(RECHECK_DELAYS_S[0])
+        assert b.state(place) is S.RUNNING
 
 
 async def test_a_container_whose_place_was_given_up_as_lost_is_disconnected(tmp_path: Path) -> None:
