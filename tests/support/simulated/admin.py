@@ -346,9 +346,10 @@ class Admin:
 
     def restore_swarm(self) -> None:
         """Restores the swarm from its last backup. Tasks may then find the volumes that the swarm had at that
-        time, with whatever has been written to them since.
+        time, with whatever has been written to them since. A volume that was removed since may be undeleted.
         """
         copies = [directory.data for host in self._world.hosts for directory in host.volumes.values()]
+        copies += [each.directory.data for host in self._world.hosts for each in host.trash.values()]
         for key, expected in self._model.expected.items():
             expected.is_given_up |= key not in self._expected_then
             for then in self._expected_then.get(key, ()):
