@@ -5,6 +5,7 @@
 - Only the excuses in this module put the error off, and each excuse ends: a start within its terms, an old task
   within its stop grace period, a wait for a service that has such an excuse, a wait of up to ``START_GRACE``
   for a running job, and a restart delay after an exit with 0. So a cause that nobody has foreseen is an error too.
+- A replica that has run, and has waited for a node until that was an error, has no excuse until it is ready.
 - An excuse only puts off the error. A server that has served before, and has had no ready task for
   ``OUTAGE_GRACE``, has an outage, which is at least a warning.
 - A replica needs no task if its service is stopped, or if it has finished (``common/services/replicas.py``). Jobs
@@ -36,7 +37,7 @@ from pyswarm.common.types.status import Condition, ReplicaHealth
 from pyswarm.manager.access.users.confined_stacks import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
-from pyswarm.manager.consensus.state.taskhistory import RELEASED, STOPPED
+from pyswarm.manager.consensus.state.taskhistory import PLACED, RELEASED, STOPPED
 from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.dataset import is_gone
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
@@ -92,17 +93,15 @@ def shortfall_of(view: View, service: Service, counts: ServiceStatus, now: datet
     counted_slots = {task.slot_key for task in serving if is_on_live_node(view, task)}
     lacking = replicas_of(service, (t for t in tasks if t.slot_key not in counted_slots), view.nodes.get, now)
     resting = [_RESTING[replica.state] for replica in lacking if replica.state in _RESTING]
-    gaps = [waits.gap(service, replica) for replica in lacking if replica.state not in _RESTING]
+    is_down = not counts.running_tasks and now - _lost_at(view, tasks) > OUTAGE_GRACE
+    grace = OUTAGE_GRACE if is_down else PROGRESS_GRACE
+    gaps = [waits.gap(service, replica, grace) for replica in lacking if replica.state not in _RESTING]
     if (taskless := max(counts.desired_tasks, 1) - counts.running_tasks - len(lacking)) > 0:
         gaps += [Gap(None, max([service.updated_at, *(task.updated_at for task in tasks)]))] * taskless
     unexcused = [gap for gap in gaps if now > gap.excused_until]
-    if counts.running_tasks:
-        overdue = [gap for gap in unexcused if now - gap.since > PROGRESS_GRACE]
-        if overdue and now - _last_gain(serving) <= PROGRESS_GRACE:
-            overdue = []
-    else:
-        grace = OUTAGE_GRACE if now - _lost_at(view, tasks) > OUTAGE_GRACE else PROGRESS_GRACE
-        overdue = [gap for gap in unexcused if now - gap.since > grace]
+    overdue = [gap for gap in unexcused if now - gap.since > grace]
+    if overdue and counts.running_tasks and now - _last_gain(serving) <= PROGRESS_GRACE:
+        overdue = []
     condition = updating or (Condition.STARTING if gaps else min(resting, default=None))
     # A global service does not count the nodes on which it has finished.
     counted = [each for each in resting if not (service.spec.mode.is_global and each is Condition.FINISHED)]
@@ -170,9 +169,17 @@ def _count_if_only_starting(view: View, service: Service, counts: ServiceStatus,
     if not any(task.status.state is TaskState.STARTING for task in tasks):
         return 0
     wanted = [task for task in tasks if task.is_wanted]
-    starting = sum(now <= starts_until(task) for task in wanted)
+    starting = sum(
+        now <= starts_until(task) and _placed_at(task) <= (task.needed_since or task.created_at) + OUTAGE_GRACE
+        for task in wanted
+    )
     slots = {task.slot_key for task in wanted}
     return starting if starting + counts.running_tasks == len(wanted) == len(slots) == counts.desired_tasks else 0
+
+
+def _placed_at(task: Task) -> datetime:
+    """Returns when the task got its node, or ``EPOCH`` if its history does not say."""
+    return event_at(task, PLACED) or EPOCH
 
 
 def _last_gain(serving: Sequence[Task]) -> datetime:
@@ -199,11 +206,15 @@ class _Waits:
         self._view = view
         self._by_awaited: dict[tuple[str, bool], datetime] = {}
 
-    def gap(self, service: Service, replica: ServiceReplica) -> Gap:
-        """Returns the gap of a replica that should have a ready task and has none."""
+    def gap(self, service: Service, replica: ServiceReplica, grace: timedelta) -> Gap:
+        """Returns the gap of a replica that should have a ready task and has none. Without an excuse, the gap is
+        an error after ``grace``.
+        """
         task = replica.task
         is_first = not (task.restarts or task.replaces or any(map(has_run, replica.tasks)))
-        stops = (_stops_until(self._view, old, replica.since) for old in replica.tasks if old is not task)
+        stops = [_stops_until(self._view, old, replica.since) for old in replica.tasks if old is not task]
+        if not is_first and _placed_at(task) > max([replica.since + grace, *stops]):
+            return Gap(task, replica.since)
         # The store forgets the task that has run, so repeated updates must not renew the time for the first image.
         first_at = replica.since if is_first else None
         return Gap(task, replica.since, max([self.until(service, task, first_at), *stops]))

@@ -135,6 +135,16 @@ def test_a_task_that_is_replaced_during_a_slow_start_may_take_its_stop_grace_per
     assert status_of(WEB, stopping, stuck(5, TaskState.READY, desired_state=TaskState.READY)).healthy
 
 
+@pytest.mark.parametrize("is_started", [False, True])
+@pytest.mark.parametrize(("placed_s", "is_healthy"), [(90, True), (3, False)])
+def test_an_outage_without_a_node_is_an_error_until_the_task_is_ready(
+    placed_s: float, is_healthy: bool, is_started: bool
+) -> None:
+    new = starting(WEB, age_s=100, for_s=1) if is_started else stuck(100, TaskState.ASSIGNED)
+    history = (TaskEvent(at=ago(placed_s), event="placed"), TaskEvent(at=ago(2), event="released"))
+    assert status_of(WEB, old(100), replace(new, history=history)).healthy is is_healthy
+
+
 def test_updates_do_not_renew_the_time_for_a_first_image() -> None:
     ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
     earlier = [task(WEB, ended, age_s=age_s, desired_state=TaskState.SHUTDOWN) for age_s in (59, 61)]
