@@ -79,9 +79,9 @@ def later_host_advice(view: View, volume: Volume, hostname: str) -> str:
         ways = [f"continue with that data by {restore}"]
     else:
         ways = [f"bring back {hostname} or a host with its backups"]
-        if is_gone(view, volume.node_id):
-            ways.append(f"otherwise {remedies(view, volume)}")
-    if not is_gone(view, volume.node_id):
+    if is_gone(view, volume.node_id):
+        ways.append(f"otherwise {remedies(view, volume)}")
+    else:
         ways.append(f"or keep the earlier data with {quoted_command('pyswarm volume adopt', ref)}")
     return ", ".join(ways)
 

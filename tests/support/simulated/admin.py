@@ -29,8 +29,6 @@ DIFFERENT_MOMENTS = "different moments"
 _SAVE = "save"
 #: Begins the remedy for a directory that the swarm does not know, as after the swarm's own restore.
 _RENAME = "rename it there"
-#: Begins the second way to continue with a path that has moved since the backup of the swarm.
-_KEEP_EARLIER = "or keep the earlier data"
 
 
 def suggested_in(text: str) -> list[list[str]]:
@@ -360,11 +358,11 @@ class Admin:
 
     def follow_advice(self, task: Task) -> None:
         """Runs the first command that a waiting task's error suggests, and clears the way for its repetition.
-        If that would adopt a path that its host has lost, keeps the earlier data, as the error offers too.
+        If that would adopt a path that its host has lost, runs the last command that the error offers.
         """
         self._log.append(f"{task.service_name}.{task.slot} waits: {task.status.err}")
         if (commands := suggested_in(task.status.err)) and not self.follow(commands[0]):
-            if _KEEP_EARLIER in task.status.err and self._lacks_adopted_path(commands[0]):
+            if len(commands) > 1 and self._lacks_adopted_path(commands[0]):
                 self.follow(commands[-1])
                 return
             for cause, remedy in sorted(set(problems_in(self.output))):

@@ -63,6 +63,21 @@ def test_the_tasks_wait_until_the_user_chooses_a_copy(user: User, keeps_earlier:
     assert "outdated on" not in user.run("status")
 
 
+def test_a_path_that_neither_host_has_any_more_can_be_given_up(user: User) -> None:
+    swarm_backup = user.world.back_up_swarm()
+    former, target = move(user)
+    restore(user, swarm_backup)
+    del target.volumes[DATA]
+    user.lose(former)
+    user.run(f"volume adopt {target.name}:{DATA}", is_ok=False)
+    command = f"volume rm --force {former.node_id}:{DATA}"
+    (waiting,) = (task for task in user.world.store.view.tasks.values() if task.is_wanted)
+    assert f"'pyswarm {command}'" in waiting.status.err
+    user.run(command)
+    user.world.wait(70)
+    assert user.started_on == [()]
+
+
 def test_a_task_that_was_placed_before_the_backup_does_not_start_on_the_old_copy(user: User) -> None:
     store = user.world.store
     (task,) = store.view.tasks.values()
