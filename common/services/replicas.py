@@ -129,16 +129,21 @@ def ready_until(task: Task, node: Node | None, in_slot: Iterable[Task]) -> datet
     if lost_at is not None and task.is_serving:
         return lost_at  # The task itself has not changed since it started.
     if lost_at is None and _was_stopped_while_away(task, node):
-        # A task on a lost node may be stopped long after the loss, and a node that has returned no longer says
-        # when it was lost. The task's replacements have waited for a node since then.
-        later = (other for other in in_slot if other.created_at > task.created_at)
-        lost_at = min(filter(None, (other.needed_since for other in later)), default=None)
+        # A task on a lost node may be stopped long after the loss, and a node that has returned or was removed no
+        # longer says when it was lost. The task's replacements have waited for a node since then.
+        # The successor in a stop-first update was created while the task still served.
+        later = (t for t in in_slot if t.created_at > task.created_at and (t.needed_since or not t.replaces))
+        lost_at = min((other.needed_since or other.created_at for other in later), default=None)
     return min(filter(None, (task.status.ended_at, event_at(task, STOPPED_EVENT), lost_at, task.updated_at)))
 
 
 def _was_stopped_while_away(task: Task, node: Node | None) -> bool:
-    """Returns whether the task was told to stop before its live node returned, and had not ended by then."""
-    told_at, returned_at = event_at(task, STOPPED_EVENT), node.status.since if node is not None else None
+    """Returns whether the task had not ended when its node was removed, or was told to stop before its live node
+    returned and had not ended by then.
+    """
+    if node is None:
+        return task.status.state is TaskState.ORPHANED
+    told_at, returned_at = event_at(task, STOPPED_EVENT), node.status.since
     if told_at is None or returned_at is None:
         return False
     return told_at < returned_at and (not task.status.state.ended or returned_at <= ended_at(task))

@@ -225,9 +225,9 @@ class _Waits:
         """
         if task.status.state.rank >= TaskState.RUNNING.rank:
             return EPOCH
-        times = [starts_until(task), (event_at(task, RELEASED) or EPOCH) + STEP_TIME]
-        if first_at is not None and task.is_placed:
-            times.append(first_at + FIRST_IMAGE_GRACE)
+        times = [starts_until(task)]
+        if task.is_placed:
+            times += [(event_at(task, RELEASED) or EPOCH) + STEP_TIME, (first_at or EPOCH) + FIRST_IMAGE_GRACE]
         times += (self._awaited_until(other, must_end) for other, must_end in self._awaited(service, task))
         return max(times)
 

@@ -102,6 +102,12 @@ def test_the_return_of_a_host_does_not_date_an_outage_anew(stopped_s: int) -> No
     assert (status.healthy, [problem.since for problem in status.problems]) == (False, [ago(100)])
 
 
+def test_the_removal_of_a_lost_node_neither_dates_an_outage_anew_nor_excuses_it() -> None:
+    released = replace(unplaced(WEB, age_s=100), history=(TaskEvent(at=ago(5), event="released"),))
+    status = status_of(WEB, old(5, TaskState.ORPHANED, on="removed"), released)
+    assert (status.healthy, [problem.since for problem in status.problems]) == (False, [ago(100)])
+
+
 def test_a_version_that_was_rolled_back_is_not_blamed_for_the_crash_of_an_earlier_version() -> None:
     bad, slow = (replace(WEB.spec.task_template, force_update=number) for number in (1, 2))
     web = replace(WEB, update_status=UpdateStatus(state="rollback_completed", started_at=ago(100)))
@@ -198,7 +204,9 @@ def test_a_lacking_replica_is_an_error_after_two_minutes_without_progress(
 @pytest.mark.parametrize(("stopped_s", "is_healthy"), [(100, True), (140, False)])
 def test_an_old_task_may_take_its_stop_grace_period_and_no_longer(stopped_s: int, is_healthy: bool) -> None:
     stopping = old(stopped_s, TaskState.RUNNING, stop_grace_ns=120 * SECOND_NS)
-    status = status_of(WEB, stopping, stuck(200, TaskState.READY, desired_state=TaskState.READY))
+    status = status_of(
+        WEB, stopping, stuck(200, TaskState.READY, desired_state=TaskState.READY, replaces=stopping.id)
+    )
     title = "Service web has no running task, and its old task does not stop"
     assert [*titles(status)] == ([] if is_healthy else [title])
 
