@@ -131,10 +131,17 @@ def ready_until(task: Task, node: Node | None, in_slot: Iterable[Task]) -> datet
     if lost_at is None and _was_stopped_while_away(task, node):
         # A task on a lost node may be stopped long after the loss, and a node that has returned or was removed no
         # longer says when it was lost. The task's replacements have waited for a node since then.
-        # The successor in a stop-first update was created while the task still served.
-        later = (t for t in in_slot if t.created_at > task.created_at and (t.needed_since or not t.replaces))
-        lost_at = min((other.needed_since or other.created_at for other in later), default=None)
+        later = (other for other in in_slot if other.created_at > task.created_at)
+        lost_at = min(filter(None, (_needed_in_place_of(task, other) for other in later)), default=None)
     return min(filter(None, (task.status.ended_at, event_at(task, STOPPED_EVENT), lost_at, task.updated_at)))
+
+
+def _needed_in_place_of(lost: Task, later: Task) -> datetime | None:
+    """Returns since when a later task of the replica has been needed in place of the lost task. Returns None for
+    the task of an update or a rebalancing, which may have been created while the lost task still served.
+    """
+    is_replacement = later.spec_version == lost.spec_version and not later.replaces
+    return later.needed_since or (later.created_at if is_replacement else None)
 
 
 def _was_stopped_while_away(task: Task, node: Node | None) -> bool:

@@ -5,7 +5,7 @@
 - Only the excuses in this module put the error off, and each excuse ends: a start within its terms, an old task
   within its stop grace period, a wait for a service that has such an excuse, a wait of up to ``START_GRACE``
   for a running job, and a restart delay after an exit with 0. So a cause that nobody has foreseen is an error too.
-- A replica that has run, and has waited for a node until that was an error, has no excuse until it is ready.
+- A replica that has waited for a node until that was an error has no excuse until it is ready, unless it is new.
 - An excuse only puts off the error. A server that has served before, and has had no ready task for
   ``OUTAGE_GRACE``, has an outage, which is at least a warning.
 - A replica needs no task if its service is stopped, or if it has finished (``common/services/replicas.py``). Jobs
@@ -166,20 +166,18 @@ def _count_if_only_starting(view: View, service: Service, counts: ServiceStatus,
     quick test spares a closer look when a whole swarm starts.
     """
     tasks = view.tasks.by_service(service.id)
-    if not any(task.status.state is TaskState.STARTING for task in tasks):
+    if not any(task.status.state is TaskState.STARTING for task in tasks) or any(map(_placed_late_at, tasks)):
         return 0
     wanted = [task for task in tasks if task.is_wanted]
-    starting = sum(
-        now <= starts_until(task) and _placed_at(task) <= (task.needed_since or task.created_at) + OUTAGE_GRACE
-        for task in wanted
-    )
+    starting = sum(now <= starts_until(task) for task in wanted)
     slots = {task.slot_key for task in wanted}
     return starting if starting + counts.running_tasks == len(wanted) == len(slots) == counts.desired_tasks else 0
 
 
-def _placed_at(task: Task) -> datetime:
-    """Returns when the task got its node, or ``EPOCH`` if its history does not say."""
-    return event_at(task, PLACED) or EPOCH
+def _placed_late_at(task: Task) -> datetime | None:
+    """Returns when the task got its node, if its replica had to wait for that node."""
+    placed_at = event_at(task, PLACED)
+    return placed_at if placed_at and placed_at - (task.needed_since or task.created_at) > STEP_TIME else None
 
 
 def _last_gain(serving: Sequence[Task]) -> datetime:
@@ -192,7 +190,8 @@ def _stops_until(view: View, task: Task, since: datetime) -> datetime:
     told_at, has_stopped = event_at(task, STOPPED), task.status.state is TaskState.SHUTDOWN
     if told_at is None or not (has_stopped or is_stopping(view, task)):
         return EPOCH
-    if told_at - since > OUTAGE_GRACE and (has_run(task) or has_stopped):
+    has_only_waited = has_stopped and (task.status.container_status is None or _placed_late_at(task) is not None)
+    if told_at - since > OUTAGE_GRACE and (has_run(task) or has_only_waited):
         # The replica was down long before the stop. Only a container whose slow start is cut short gets its time.
         return EPOCH
     deadline = told_at + timedelta(seconds=task.stop_timeout_s)
@@ -213,7 +212,8 @@ class _Waits:
         task = replica.task
         is_first = not (task.restarts or task.replaces or any(map(has_run, replica.tasks)))
         stops = [_stops_until(self._view, old, replica.since) for old in replica.tasks if old is not task]
-        if not is_first and _placed_at(task) > max([replica.since + grace, *stops]):
+        error_at = max([replica.since + grace, *stops])
+        if not is_first and any(at > error_at for at in filter(None, map(_placed_late_at, replica.tasks))):
             return Gap(task, replica.since)
         # The store forgets the task that has run, so repeated updates must not renew the time for the first image.
         first_at = replica.since if is_first else None

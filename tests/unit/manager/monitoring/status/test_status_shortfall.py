@@ -131,7 +131,7 @@ def test_tasks_that_replace_each_other_do_not_restart_the_time() -> None:
 
 def test_the_replacement_of_a_task_that_never_ran_does_not_excuse_an_outage() -> None:
     ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
-    replaced = replace(old(5), status=ended, created_at=ago(100))
+    replaced = replace(old(5), id="replaced", status=ended, created_at=ago(100))
     status = status_of(WEB, old(100), replaced, stuck(5, TaskState.PENDING))
     assert (status.healthy, [problem.since for problem in status.problems]) == (False, [ago(100)])
 
@@ -149,6 +149,28 @@ def test_an_outage_without_a_node_is_an_error_until_the_task_is_ready(
     new = starting(WEB, age_s=100, for_s=1) if is_started else stuck(100, TaskState.ASSIGNED)
     history = (TaskEvent(at=ago(placed_s), event="placed"), TaskEvent(at=ago(2), event="released"))
     assert status_of(WEB, old(100), replace(new, history=history)).healthy is is_healthy
+
+
+def placed(task: Task, placed_s: float) -> Task:
+    return replace(task, history=(TaskEvent(at=ago(placed_s), event="placed"), *task.history))
+
+
+def test_an_update_that_cuts_a_slow_start_short_causes_no_error() -> None:
+    ended = replace(starting(WEB, age_s=100).status, state=TaskState.SHUTDOWN, ended_at=ago(3))
+    slow = placed(replace(old(5), id="replaced", status=ended, created_at=ago(100)), 100)
+    assert status_of(WEB, old(100), slow, placed(stuck(5, TaskState.PREPARING), 5)).healthy
+
+
+def test_an_outage_without_a_node_stays_an_error_if_the_task_that_waited_is_replaced() -> None:
+    ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
+    waited = placed(replace(old(5), id="replaced", status=ended, created_at=ago(300)), 6)
+    assert not status_of(WEB, old(300), waited, placed(starting(WEB, age_s=5), 5)).healthy
+
+
+def test_the_task_of_a_start_first_update_does_not_date_an_outage() -> None:
+    returned = replace(node("h1"), status=replace(node("h1").status, since=ago(1)))
+    pulling = stuck(200, TaskState.PREPARING, spec_version=1)
+    assert status_of(returned, WEB, old(8, TaskState.RUNNING), pulling).healthy
 
 
 def test_updates_do_not_renew_the_time_for_a_first_image() -> None:
