@@ -116,22 +116,22 @@ class JobRunner:
             node = self._store.view.nodes.get(order.node_id)
             if node is None:
                 raise FailedPrecondition(f"node {name} was removed from the swarm")
-            waits_for = ""
+            name, waits_for = node.display_name, ""
             try:
                 if order.witness:
-                    name = self._store.view.nodes.display_name(order.witness)
+                    asked_name = self._store.view.nodes.display_name(order.witness)
                     # Under the same key, the empty job would be taken for the witness's own job in this step.
                     empty = Order.of(order.witness, NOTHING, None)
                     await self._queries.ask(order.witness, RUN_JOB, self._job_order(empty, f"{key}-witness", 0))
-                name = node.display_name
+                asked_name = name
                 status = await self._queries.ask(node.id, RUN_JOB, self._job_order(order, key, sequence))
                 heard_s = self._clock.monotonic()
             except NotLeader:
                 raise
             except PyswarmError as exc:
                 if not exc.retryable or self._clock.monotonic() - heard_s >= unreachable_s:
-                    raise FailedPrecondition(f"{name}: {exc}") from exc
-                waits_for = f"{name}: {exc}"
+                    raise FailedPrecondition(f"{asked_name}: {exc}") from exc
+                waits_for = f"{asked_name}: {exc}"
             on_status(position, status, waits_for)
             if waits_for:
                 await self._clock.sleep(RETRY_S)

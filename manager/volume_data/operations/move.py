@@ -457,7 +457,8 @@ def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
     def kept(reason: str) -> Operation:
         host = view.nodes.ref_of(move.source_id)
         removal = quoted_command("pyswarm volume rm", *(on_host(host, name) for name in names))
-        return replace(done, warnings=(*op.warnings, f"the old copy stays ({reason}); remove it with {removal}"))
+        warning = f"the old copy may remain ({reason}); if {target} is up, remove it with {removal}"
+        return replace(done, warnings=(*op.warnings, warning))
 
     if is_gone(view, move.source_id) or is_gone(view, move.target_id):
         down = source if is_gone(view, move.source_id) else target

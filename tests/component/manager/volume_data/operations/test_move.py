@@ -131,7 +131,10 @@ async def test_the_source_stays_while_the_target_does_not_answer(has_election: b
         hosts.silent = set()
         ended = await hosts.ended(op)
         assert (ended.state, ("remove", "h1", "h2") in hosts.jobs) == (OperationState.COMPLETED, target_returns)
-        kept = "the old copy stays (h2: the node does not answer); remove it with 'pyswarm volume rm h1/data'"
+        kept = (
+            "the old copy may remain (h2: the node does not answer); if h2 is up, "
+            "remove it with 'pyswarm volume rm h1/data'"
+        )
         assert ended.warnings == (() if target_returns else (kept,))
     finally:
         await hosts.stop()
