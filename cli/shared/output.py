@@ -108,12 +108,12 @@ def list_rows(
             emit(line)
 
 
-def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, missing: str | None) -> None:
+def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, kind: str | None) -> None:
     """Fetches each of ``refs`` with ``get``, and prints the objects as a JSON array or through the template
-    ``form``. ``missing`` is the kind of the objects, such as ``task``.
+    ``form``. ``kind`` is the kind of the objects, such as ``task``.
 
     Objects that do not exist are reported at the end, and make the command fail. The message is "No such
-    ``missing``", or the daemon's own if ``missing`` is None.
+    ``kind``", or the daemon's own if ``kind`` is None.
     """
     found: list[Any] = []
     errors: list[str] = []
@@ -125,10 +125,10 @@ def inspect(refs: Sequence[str], get: Callable[[str], Any], form: str | None, mi
             # As with docker, only a missing object is reported later; any other error ends the command.
             if exc.status != 404:
                 raise
-            errors.append(f"{exc.prefix}{exc}" if missing is None else f"Error: No such {missing}: {ref}")
+            errors.append(f"{exc.prefix}{exc}" if kind is None else f"Error: No such {kind}: {ref}")
     if template is not None:
         for obj in found:
-            emit(template.render_object(obj, missing or ""))
+            emit(template.render_object(obj, kind or ""))
     else:
         emit(json.dumps(found, indent=4, ensure_ascii=False))
     fail_with(errors)
