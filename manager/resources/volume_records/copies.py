@@ -110,7 +110,7 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     name = volume.spec.name
     if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
         # No other recovery is accepted while that newer copy exists.
-        what = f"continue from its newer copy on {newer.description.hostname}"
+        what = f"{_step_before_failover(view, volume)}continue from its newer copy on {newer.description.hostname}"
         what += _losses_of_group(view, volume, newer.id)
         return [(what, later_epoch_command(view, volume))]
     data = Dataset(volume)
@@ -132,13 +132,7 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
             what += f" (which loses the writes since {copy.at:%Y-%m-%d %H:%M} UTC)"
         if copy.backup is None:
             what += _losses_of_group(view, volume, copy.node_id)
-        if copy.backup is None and (other := _member_without_copy(view, volume)) is not None:
-            # The failover is refused until that other volume is given up.
-            lost, removal = other.spec.name, in_quotes(removal_command(view, other))
-            if Dataset(other).copies(view):
-                what = f"bring back a host with a copy of {lost} or give {lost} up with {removal}, and then {what}"
-            else:
-                what = f"give up {lost}, which has no copy, with {removal} and then {what}"
+            what = _step_before_failover(view, volume) + what
         command = node_failover_command(view, volume)
         if copy.backup is not None and is_missing_since_restore(view.nodes.get(volume.node_id)):
             command = recovery_command(view, volume, copy)
@@ -170,6 +164,24 @@ def _losses_of_group(view: View, volume: Volume, target_id: str) -> str:
         return ""
     subject = "which" if len(names) == 1 else "each of which"
     return f", together with {', '.join(names)} ({subject} loses the writes that its standby lacks)"
+
+
+def _step_before_failover(view: View, volume: Volume) -> str:
+    """Returns the beginning of an advice for a volume whose failover is refused until another volume is given up,
+    or an empty text.
+    """
+    if (other := _member_without_copy(view, volume)) is None:
+        return ""
+    lost, removal = other.spec.name, in_quotes(removal_command(view, other))
+    if Dataset(other).copies(view):
+        return f"bring back a host with a copy of {lost} or give {lost} up with {removal}, and then "
+    return f"give up {lost}, which has no copy, with {removal} and then "
+
+
+def later_epoch_advice(view: View, volume: Volume) -> str:
+    """Returns the advice to continue with the newer copy which another node has of the volume."""
+    command = in_quotes(later_epoch_command(view, volume))
+    return f"{_step_before_failover(view, volume)}continue there with {command}"
 
 
 def later_epoch_command(view: View, volume: Volume) -> str:

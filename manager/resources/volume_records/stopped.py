@@ -1,11 +1,11 @@
 """Decides which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
 
-from pyswarm.common.command_lines import in_quotes, quoted_command
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import (
-    later_epoch_command,
+    later_epoch_advice,
     newest_copy,
     remedies,
     volume_ref,
@@ -37,7 +37,7 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
     for volume in view.volumes.values():
         if volume.replication.newer_node_id and (node := view.nodes.get(volume.replication.newer_node_id)):
             name, hostname = volume.spec.name, node.description.hostname
-            remedy = f"continue there with {in_quotes(later_epoch_command(view, volume))}"
+            remedy = later_epoch_advice(view, volume)
             found.append(
                 (volume, f"{_WAITING}failover of volume {name}, as {hostname} has a newer copy: {remedy}")
             )
