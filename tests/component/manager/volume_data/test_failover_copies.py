@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from support.simulated.admin import suggested_in
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
@@ -81,6 +82,32 @@ def test_a_newer_standby_on_a_host_that_is_down_is_named_and_kept(user: User) ->
     assert f"{standby.name} has a newer copy of {NAME}, but is down" in output
     assert standby.volumes[f"{NAME}-standby"].data == (1, 2)
     assert [each.data for each in standby.standbys.values()] == [(1,)]
+
+
+def test_a_restored_swarm_names_the_volume_that_blocks_the_failover_to_a_newer_copy(user: User) -> None:
+    user.run("swarm update --volume-backup-every 0")
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data", "files:/files"]}
+    user.world.write_project({"db": service}, {"data": {"labels": STANDBY}, "files": {}})
+    user.run("compose up -d")
+    first = user.write(1)
+    first.volumes["app_files"].data = (2,)
+    user.world.wait(70)
+    swarm_backup = user.world.back_up_swarm()
+    user.world.write_project({"db": service | {"volumes": ["data:/data"]}}, {"data": {"labels": STANDBY}})
+    user.run("compose up -d")
+    user.lose(first)
+    user.run(f"node failover --force {first.name}")
+    user.write(1, 3)
+
+    user.world.run(user.world.restore_swarm(swarm_backup))
+    user.world.wait(70)
+    (waiting,) = (task for task in user.world.store.view.tasks.values() if task.is_wanted and not task.is_placed)
+    removal, failover = suggested_in(waiting.status.err)
+    user.run(" ".join(removal))
+    user.run(" ".join([*failover, "--force"]))
+
+    assert user.started_on[-1] == (1, 3)
+    assert user.write(1, 3, 4) is not first
 
 
 def test_a_host_that_still_has_outdated_data_is_passed_over(user: User) -> None:
