@@ -8,7 +8,7 @@ A volume's provenance says for which stack the volume was made, and whether a fi
 2. A volume is made for a stack if its first user declares it as the stack's own, unless it was found on its host
    without a label of that stack or Compose project. The stack's label in a record proves nothing, because every
    volume whose name begins with the stack's gets it there.
-3. A volume is external from the first task that declares it so, in any stack.
+3. A volume is external from the first service or task that declares it so, in any stack.
 4. A record has no provenance at first if it was not made for a task, as in a restore, or if it is from an earlier
    release. The present services and the kept deployments then stand in for those tasks.
 
@@ -43,7 +43,7 @@ from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 
 #: The stack name for a service that is in no stack, or whose stack is unknown.
@@ -260,6 +260,18 @@ def as_used_by(view: View, volume: Volume, task: Task, *, is_first_use: bool) ->
     made_for = known.made_for or (declared.made_for if is_first_use else "")
     is_external = known.is_external or declared.is_external
     return replace(volume, provenance=Provenance(made_for=made_for, is_external=is_external))
+
+
+def record_external(tx: Transaction, service: Service) -> None:
+    """Records the volumes that the service declares external as such. That cannot be left to the service's tasks,
+    because none of them may ever get a node.
+    """
+    task = stand_in(service.spec, 1)
+    for name in {mount.source for mount in task.spec.container_spec.mounts}:
+        for volume in list(tx.view.volumes.named(name)):
+            known = volume.provenance
+            if known is not None and not known.is_external and _declared(volume, [task]).is_external:
+                tx.update(replace(volume, provenance=replace(known, is_external=True)))
 
 
 def as_found(volume: Volume, engine_labels: Mapping[str, str]) -> Volume:

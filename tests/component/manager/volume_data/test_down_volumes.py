@@ -75,6 +75,17 @@ def test_a_volume_that_has_become_external_stays(
     assert NAME in host.volumes
 
 
+def test_a_volume_stays_that_was_external_only_while_no_task_ran(world: World) -> None:
+    host = up(world, is_made_by_compose=False)
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data"], "deploy": {"replicas": 0}}
+    world.write_project({"db": service}, {"data": EXTERNAL})
+    run(world, "compose up -d")
+    write_project(world, {})
+    run(world, "compose up -d")
+    run(world, "compose down -v")
+    assert NAME in host.volumes
+
+
 @pytest.mark.parametrize("labels", [{}, {COMPOSE_PROJECT_LABEL: "other"}], ids=["the user's", "another project's"])
 def test_an_external_volume_stays_although_nothing_calls_it_external_any_more(
     world: World, labels: dict[str, str]
