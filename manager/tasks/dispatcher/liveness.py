@@ -134,15 +134,15 @@ class _Backlog:
     """
 
     def __init__(self) -> None:
-        #: The sender of each of the last heartbeats, and whether it came late.
-        self._recent: deque[tuple[str, bool]] = deque(maxlen=RECENT_HEARTBEATS)
+        #: For each of the last heartbeats, whether it came late.
+        self._recent: deque[bool] = deque(maxlen=RECENT_HEARTBEATS)
         self._keeps_up_until_s = self._paused_until_s = -math.inf
 
-    def heard(self, node_id: str, next_by_s: float, *, is_late: bool) -> None:
-        self._recent.append((node_id, is_late))
-        if 2 * sum(late for _, late in self._recent) > len(self._recent):
+    def heard(self, next_by_s: float, *, is_late: bool, is_only_node: bool) -> None:
+        self._recent.append(is_late)
+        if 2 * sum(self._recent) > len(self._recent):
             self._keeps_up_until_s = -math.inf
-        elif all(sender == node_id for sender, _ in self._recent):
+        elif is_only_node:
             self._keeps_up_until_s = math.inf  # the silence of the only node says nothing about the leader
         else:
             self._keeps_up_until_s = min(self._keeps_up_until_s, next_by_s) if is_late else next_by_s
@@ -184,7 +184,8 @@ class Liveness:
     def heard(self, node_id: str, now_s: float, period_s: float) -> None:
         """Notes a heartbeat or another message of the node."""
         peer = self._peers.setdefault(node_id, _Peer(now_s, period_s, self._restart_grace_s))
-        self._backlog.heard(node_id, now_s + period_s + self._jitter_s, is_late=not self._is_fresh(peer, now_s))
+        is_late = not self._is_fresh(peer, now_s)
+        self._backlog.heard(now_s + period_s + self._jitter_s, is_late=is_late, is_only_node=len(self._peers) == 1)
         peer.is_testable = peer.is_testable and not peer.is_unanswered
         peer.heard_s, peer.period_s, peer.grace_s = now_s, period_s, self._restart_grace_s
         peer.is_expected = peer.is_unanswered = peer.is_restarting = False

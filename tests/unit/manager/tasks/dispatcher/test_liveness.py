@@ -42,6 +42,14 @@ def test_a_node_is_suspect_after_three_missed_heartbeats() -> None:
     assert not liveness.verdicts(1000.0)
 
 
+def test_a_new_leader_that_has_heard_only_one_of_its_nodes_may_be_behind() -> None:
+    liveness = Liveness()
+    for node_id in ("first", "second"):
+        liveness.expect(node_id, 0.0, 1.0)
+    liveness.heard("first", 1.0, 1.0)
+    assert liveness.verdict("first", 5.0) is LivenessVerdict.UNDECIDED
+
+
 def test_a_pause_of_the_leader_does_not_count_as_silence() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=0.0, period_s=1.0)
