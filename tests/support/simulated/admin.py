@@ -246,6 +246,15 @@ class Admin:
             own = self._usable_backups(key)
             best = max((data for data in own if includes(expected.current, data)), key=len, default=())
             expected.asked.update(data for data in own if data[-1:] >= best[-1:])
+        # A restored swarm may have forgotten that it gave a volume up, and that another volume took over the data.
+        # It continues from the backups of the volume that it knows.
+        for volume in self.volumes() if self._is_swarm_restored else ():
+            stores = (each for host in self._world.hosts if host.is_up for each in host.repositories.items())
+            known = [
+                data for folder, kept in stores if volume.uid and volume.uid in folder for data in kept.values()
+            ]
+            if known:
+                self._model.expected_in(volume.spec.name).asked.add(max(known, key=lambda data: data[-1:]))
 
     def _ask_for_newest_sets(self) -> None:
         snapshots, listed = self._snapshots(only_up=True), records.listed(self._world.store.view)
