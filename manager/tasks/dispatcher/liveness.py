@@ -106,6 +106,8 @@ class _Peer(msgspec.Struct):
     host: str = ""
     #: Whether this leader has not heard from the node yet.
     is_expected: bool = False
+    #: Whether the node's last heartbeat came late.
+    was_late: bool = False
     #: How many of the node's calls wait for the leader's reply. The node sends no heartbeats meanwhile.
     calls: int = 0
     #: When the node counts as lost regardless of probes. It is set once the daemon has exited, or the node was
@@ -184,8 +186,10 @@ class Liveness:
     def heard(self, node_id: str, now_s: float, period_s: float) -> None:
         """Notes a heartbeat or another message of the node."""
         peer = self._peers.setdefault(node_id, _Peer(now_s, period_s, self._restart_grace_s))
-        is_late = not self._is_fresh(peer, now_s)
-        self._backlog.heard(now_s + period_s + self._jitter_s, is_late=is_late, is_only_node=len(self._peers) == 1)
+        # A message right after a late one has probably waited for the leader too, so it is no sign of recovery.
+        if not peer.was_late or now_s - peer.heard_s >= period_s / 2:
+            next_by_s, peer.was_late = now_s + period_s + self._jitter_s, not self._is_fresh(peer, now_s)
+            self._backlog.heard(next_by_s, is_late=peer.was_late, is_only_node=len(self._peers) == 1)
         peer.is_testable = peer.is_testable and not peer.is_unanswered
         peer.heard_s, peer.period_s, peer.grace_s = now_s, period_s, self._restart_grace_s
         peer.is_expected = peer.is_unanswered = peer.is_restarting = False

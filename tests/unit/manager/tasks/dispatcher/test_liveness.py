@@ -50,6 +50,13 @@ def test_a_new_leader_that_has_heard_only_one_of_its_nodes_may_be_behind() -> No
     assert liveness.verdict("first", 5.0) is LivenessVerdict.UNDECIDED
 
 
+def test_a_message_right_after_a_late_one_does_not_show_that_the_leader_keeps_up() -> None:
+    liveness = Liveness()
+    for node_id, now_s in (("waiting", 0.0), ("late", 0.0), ("late", 8.0), ("late", 8.0)):
+        liveness.heard(node_id, now_s, 1.0)
+    assert liveness.verdict("waiting", 8.0) is LivenessVerdict.UNDECIDED
+
+
 def test_a_pause_of_the_leader_does_not_count_as_silence() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=0.0, period_s=1.0)
