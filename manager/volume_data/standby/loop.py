@@ -20,7 +20,7 @@ from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volume_records.dataset import is_gone
+from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten, outdated_copies
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
@@ -100,8 +100,8 @@ class StandbyLoop(StoreLoop):
     def _volume_changed(self, old: Volume, new: Volume | None) -> None:
         if new is None:
             moved = any(volume.uid == old.uid for volume in self.store.view.volumes.values())
-            # If its node is gone, the standby is the last copy.
-            if not moved and not is_gone(self.store.view, old.node_id):
+            # If its node is gone or has lost the volume, the standby is the last copy.
+            if not moved and not Dataset(old).is_lost(self.store.view):
                 self._inventory.note_removed(old.uid)
         if new is None or _placement(old) != _placement(new):
             self._check_all()

@@ -110,6 +110,29 @@ def test_a_restored_swarm_names_the_volume_that_blocks_the_failover_to_a_newer_c
     assert user.write(1, 3, 4) is not first
 
 
+def test_the_removal_of_a_missing_volume_keeps_a_standby_that_a_restored_swarm_has_forgotten(
+    tmp_path: Path,
+) -> None:
+    user = User()
+    with simulated_swarm(tmp_path, 1, user, workers=2) as user.world:
+        first = user.up_with_backup({"pyswarm.size": "1G"})
+        swarm_backup = user.world.back_up_swarm()
+        (second,) = (host for host in user.world.hosts[1:] if host is not first)
+        user.run(f"volume move {NAME} {second.name}")
+        user.run(f"volume update --standby 1 {NAME}")
+        user.write(1, 2, 3)
+        user.world.wait(70)
+        user.world.run(user.world.restore_swarm(swarm_backup))
+        user.world.wait(30)
+        del second.volumes[NAME]
+        assert [each.data for each in first.standbys.values()] == [(1, 2, 3)]
+
+        user.run(f"volume rm {first.name}/{NAME}")
+        user.world.wait(30)
+
+        assert (1, 2, 3) in first.copies()
+
+
 def test_a_host_that_still_has_outdated_data_is_passed_over(user: User) -> None:
     first = user.up_with_backup({})
     user.lose(first)
