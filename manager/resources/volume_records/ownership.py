@@ -43,7 +43,8 @@ from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state.transaction import Transaction
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 
 #: The stack name for a service that is in no stack, or whose stack is unknown.
