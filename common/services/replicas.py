@@ -17,7 +17,7 @@ from pyswarm.common.causes import OVERDUE_CAUSES, DecisionCause, TaskCause
 from pyswarm.common.docker.update_order import is_published, serves_clients
 from pyswarm.common.types import EPOCH, Node, Service, Task, TaskSpec, TaskState
 from pyswarm.common.types.status import ReplicaHealth
-from pyswarm.common.types.task import MADE_BY_RESTART, STOPPED_EVENT
+from pyswarm.common.types.task import MADE_BY_RESTART, MADE_BY_UPDATE, STOPPED_EVENT
 
 #: The time that a task gets for its next step after a wait has ended.
 STEP_TIME: Final = timedelta(seconds=15)
@@ -132,15 +132,15 @@ def ready_until(task: Task, node: Node | None, in_slot: Iterable[Task]) -> datet
         # A task on a lost node may be stopped long after the loss, and a node that has returned or was removed no
         # longer says when it was lost. The task's replacements have waited for a node since then.
         later = (other for other in in_slot if other.created_at > task.created_at)
-        lost_at = min(filter(None, (_needed_in_place_of(task, other) for other in later)), default=None)
+        lost_at = min(filter(None, map(_needed_for_lost_task, later)), default=None)
     return min(filter(None, (task.status.ended_at, event_at(task, STOPPED_EVENT), lost_at, task.updated_at)))
 
 
-def _needed_in_place_of(lost: Task, later: Task) -> datetime | None:
-    """Returns since when a later task of the replica has been needed in place of the lost task. Returns None for
+def _needed_for_lost_task(later: Task) -> datetime | None:
+    """Returns since when a later task of the replica has been needed in place of a lost task. Returns None for
     the task of an update or a rebalancing, which may have been created while the lost task still served.
     """
-    is_replacement = later.spec_version == lost.spec_version and not later.replaces
+    is_replacement = later.reason not in (MADE_BY_UPDATE, MADE_BY_RESTART) and not later.replaces
     return later.needed_since or (later.created_at if is_replacement else None)
 
 

@@ -190,7 +190,8 @@ def _stops_until(view: View, task: Task, since: datetime) -> datetime:
     told_at, has_stopped = event_at(task, STOPPED), task.status.state is TaskState.SHUTDOWN
     if told_at is None or not (has_stopped or is_stopping(view, task)):
         return EPOCH
-    has_only_waited = has_stopped and (task.status.container_status is None or _placed_late_at(task) is not None)
+    has_waited_too_long = (_placed_late_at(task) or since) - since > OUTAGE_GRACE
+    has_only_waited = has_waited_too_long or (has_stopped and task.status.container_status is None)
     if told_at - since > OUTAGE_GRACE and (has_run(task) or has_only_waited):
         # The replica was down long before the stop. Only a container whose slow start is cut short gets its time.
         return EPOCH

@@ -104,6 +104,8 @@ def test_the_return_of_a_host_does_not_date_an_outage_anew(stopped_s: int) -> No
 
 def test_the_removal_of_a_lost_node_neither_dates_an_outage_anew_nor_excuses_it() -> None:
     released = replace(unplaced(WEB, age_s=100), history=(TaskEvent(at=ago(5), event="released"),))
+    # Scaling gives the service's later tasks another number, although they have the same version.
+    released = replace(released, spec_version=1)
     status = status_of(WEB, old(5, TaskState.ORPHANED, on="removed"), released)
     assert (status.healthy, [problem.since for problem in status.problems]) == (False, [ago(100)])
 
@@ -155,21 +157,23 @@ def placed(task: Task, placed_s: float) -> Task:
     return replace(task, history=(TaskEvent(at=ago(placed_s), event="placed"), *task.history))
 
 
-def test_an_update_that_cuts_a_slow_start_short_causes_no_error() -> None:
+@pytest.mark.parametrize("placed_s", [100, 80])
+def test_an_update_that_cuts_a_slow_start_short_causes_no_error(placed_s: float) -> None:
     ended = replace(starting(WEB, age_s=100).status, state=TaskState.SHUTDOWN, ended_at=ago(3))
-    slow = placed(replace(old(5), id="replaced", status=ended, created_at=ago(100)), 100)
+    slow = placed(replace(old(5), id="replaced", status=ended, created_at=ago(100)), placed_s)
     assert status_of(WEB, old(100), slow, placed(stuck(5, TaskState.PREPARING), 5)).healthy
 
 
-def test_an_outage_without_a_node_stays_an_error_if_the_task_that_waited_is_replaced() -> None:
-    ended = TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_an_outage_without_a_node_stays_an_error_if_the_task_that_waited_is_replaced(is_stopping: bool) -> None:
+    ended = starting(WEB, age_s=6).status if is_stopping else TaskStatus(state=TaskState.SHUTDOWN, ended_at=ago(5))
     waited = placed(replace(old(5), id="replaced", status=ended, created_at=ago(300)), 6)
     assert not status_of(WEB, old(300), waited, placed(starting(WEB, age_s=5), 5)).healthy
 
 
 def test_the_task_of_a_start_first_update_does_not_date_an_outage() -> None:
     returned = replace(node("h1"), status=replace(node("h1").status, since=ago(1)))
-    pulling = stuck(200, TaskState.PREPARING, spec_version=1)
+    pulling = stuck(200, TaskState.PREPARING, reason=actions.UPDATE)
     assert status_of(returned, WEB, old(8, TaskState.RUNNING), pulling).healthy
 
 
