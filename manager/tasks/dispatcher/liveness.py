@@ -189,7 +189,7 @@ class Liveness:
         # A message right after a late one has probably waited for the leader too, so it is no sign of recovery.
         if not peer.was_late or now_s - peer.heard_s >= period_s / 2:
             next_by_s, peer.was_late = now_s + period_s + self._jitter_s, not self._is_fresh(peer, now_s)
-            self._backlog.heard(next_by_s, is_late=peer.was_late, is_only_node=len(self._peers) == 1)
+            self._backlog.heard(next_by_s, is_late=peer.was_late, is_only_node=self._is_only_node(peer))
         peer.is_testable = peer.is_testable and not peer.is_unanswered
         peer.heard_s, peer.period_s, peer.grace_s = now_s, period_s, self._restart_grace_s
         peer.is_expected = peer.is_unanswered = peer.is_restarting = False
@@ -363,6 +363,10 @@ class Liveness:
             )
         )
         return min((at_s - now_s for at_s in times if at_s > now_s), default=math.inf)
+
+    def _is_only_node(self, peer: _Peer) -> bool:
+        """Returns whether all other nodes have been given up."""
+        return all(other is peer or other.until_s == -math.inf for other in self._peers.values())
 
     def _is_fresh(self, peer: _Peer, now_s: float) -> bool:
         """Returns whether the node's next heartbeat is not late yet."""

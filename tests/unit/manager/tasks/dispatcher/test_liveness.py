@@ -57,6 +57,14 @@ def test_a_message_right_after_a_late_one_does_not_show_that_the_leader_keeps_up
     assert liveness.verdict("waiting", 8.0) is LivenessVerdict.UNDECIDED
 
 
+def test_the_last_node_is_suspect_as_soon_as_an_only_node() -> None:
+    liveness = Liveness()
+    liveness.expect("lost", 0.0, 1.0)
+    liveness.give_up("lost")
+    liveness.heard("last", 100.0, 1.0)
+    assert liveness.verdict("last", 103.5) is LivenessVerdict.SUSPECT
+
+
 def test_a_pause_of_the_leader_does_not_count_as_silence() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=0.0, period_s=1.0)
