@@ -159,6 +159,8 @@ class VolumeRemoval(ControlHandlers):
             notes += removal_notes(self._store.view, stored, keeps_standby=is_lost, is_in_trash=is_in_trash)
         if has_standby and is_lost:
             await self._store.update(lambda tx: _detach_standby(tx, volume), reason="volume remove")
+        elif is_lost:
+            await self._store.update(lambda tx: _note_loss(tx, volume), reason="volume remove")
         await self._store.update(lambda tx: forget(tx, volume.node_id, volume.name), reason="volume remove")
         return notes
 
@@ -266,6 +268,15 @@ def _awaits_replica(view: View, volume: Volume) -> bool:
 
 def _is_cache(volume: VolumeInfo) -> bool:
     return volume.stored is not None and volume.stored.settings.is_cache
+
+
+def _note_loss(tx: Transaction, lost: VolumeInfo) -> None:
+    """Records a lost volume as missing, which its node may not have reported yet. A standby that a restored swarm
+    does not know of then outlasts the volume's removal.
+    """
+    volume = tx.view.volumes.get(volume_id(lost.node_id, lost.name))
+    if volume is not None and not Dataset(volume).is_lost(tx.view):
+        tx.update(replace(volume, is_missing=True))
 
 
 def _detach_standby(tx: Transaction, lost: VolumeInfo) -> None:
