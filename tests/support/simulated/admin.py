@@ -250,9 +250,8 @@ class Admin:
         # It continues from the backups of the volume that it knows.
         for volume in self.volumes() if self._is_swarm_restored else ():
             stores = (each for host in self._world.hosts if host.is_up for each in host.repositories.items())
-            known = [
-                data for folder, kept in stores if volume.uid and volume.uid in folder for data in kept.values()
-            ]
+            own_ids = {each for folder, kept in stores if volume.uid and volume.uid in folder for each in kept}
+            known = [data for each, data in self._usable_snapshots().items() if each in own_ids]
             if known:
                 self._model.expected_in(volume.spec.name).asked.add(max(known, key=lambda data: data[-1:]))
 
@@ -268,14 +267,20 @@ class Admin:
         for backup in itertools.chain(*newest.values()):
             self.ask_for(backup)
 
-    def _usable_backups(self, key: str) -> list[Data]:
-        """Returns the data of the volume's backups that are not outdated and are on hosts that are up. A snapshot
-        that no manager has heard of is no backup, as any worker could have made it. The backups of a removed
-        volume are not those of the volume that was made in its place.
+    def _usable_snapshots(self) -> dict[str, Data]:
+        """Returns the data of the backups that are not outdated and are on hosts that are up, by snapshot ID. A
+        snapshot that no manager has heard of is no backup, as any worker could have made it.
         """
         unreported = (ids for host in self._world.hosts for ids in host.unreported.values())
         unusable = self._superseded.union(origin_of(each) for ids in unreported for each in ids)
-        found = (data for each, data in self._snapshots(only_up=True).items() if origin_of(each) not in unusable)
+        snapshots = self._snapshots(only_up=True).items()
+        return {each: data for each, data in snapshots if origin_of(each) not in unusable}
+
+    def _usable_backups(self, key: str) -> list[Data]:
+        """Returns the data of the volume's usable backups. The backups of a removed volume are not those of the
+        volume that was made in its place.
+        """
+        found = self._usable_snapshots().values()
         own = [data for data in found if self._model.key_of(data) in (key, "")]
         # A restored swarm may know nothing of a removal.
         return [data for data in own if self._is_swarm_restored or self._model.is_of_present_volume(data)]
