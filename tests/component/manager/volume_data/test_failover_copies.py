@@ -110,8 +110,9 @@ def test_a_restored_swarm_names_the_volume_that_blocks_the_failover_to_a_newer_c
     assert user.write(1, 3, 4) is not first
 
 
+@pytest.mark.parametrize("is_recorded", [True, False], ids=["loss is recorded", "loss is not recorded yet"])
 def test_the_removal_of_a_missing_volume_keeps_a_standby_that_a_restored_swarm_has_forgotten(
-    tmp_path: Path,
+    tmp_path: Path, is_recorded: bool
 ) -> None:
     user = User()
     with simulated_swarm(tmp_path, 1, user, workers=2) as user.world:
@@ -126,6 +127,9 @@ def test_the_removal_of_a_missing_volume_keeps_a_standby_that_a_restored_swarm_h
         user.world.wait(30)
         del second.volumes[NAME]
         assert [each.data for each in first.standbys.values()] == [(1, 2, 3)]
+        (volume,) = user.world.store.view.volumes.values()
+        volume = msgspec.structs.replace(volume, is_missing=is_recorded)
+        user.world.run(user.world.store.update(lambda tx: tx.update(volume)))
 
         user.run(f"volume rm {first.name}/{NAME}")
         user.world.wait(30)
