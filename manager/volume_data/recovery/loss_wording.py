@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
+from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.services.project_texts import names_or_projects
 from pyswarm.common.text import abridged, capitalized
@@ -333,6 +333,9 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
     if plan.is_down:
         advice = advice_for(view, plan)
         rest = advice.sentence if advice is not None else "No service waits for it"
+        if advice is not None and _dry_run_command(view, plan) in advice.commands:
+            # This summary is the last line of that command's output.
+            rest = f"The copies of its volumes cannot be used{_note_of_caveats(plan)}"
         return f"{plan.hostname} {'is down' if plan.node_id in view.nodes else 'was removed'}. {rest}."
     if plan.is_survivable:
         cost = _lost_writes_phrase([plan]) + _shortfall(plan) + _large_restore_sentence(plan.groups)
@@ -381,8 +384,11 @@ def swarm_summary(view: View, plans: Sequence[HostLossPlan]) -> str:
     # The hosts that the quorum needs get a sentence of their own, which would be untrue of the other hosts.
     kinds = ([plan for plan in fatal if plan.quorum], [plan for plan in fatal if not plan.quorum])
     sentences = " ".join(_cannot_lose(view, alike) for alike in kinds if alike)
-    dry_run = quoted_command("pyswarm node failover --dry-run", view.nodes.ref_of(fatal[0].node_id))
-    return f"{sentences} See {dry_run}.{_mixed_copy_sentence(up)}"
+    return f"{sentences} See {in_quotes(_dry_run_command(view, fatal[0]))}.{_mixed_copy_sentence(up)}"
+
+
+def _dry_run_command(view: View, plan: HostLossPlan) -> str:
+    return command_line("pyswarm node failover --dry-run", view.nodes.ref_of(plan.node_id))
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
@@ -390,8 +396,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     lose, and the commands. Returns None if there is neither a command to suggest nor a problem to name.
     """
     ref = view.nodes.ref_of(plan.node_id)
-    caveats = "; ".join(_caveats(plan))
-    aside = f". Note that {caveats}" if caveats else ""
+    aside = _note_of_caveats(plan)
     movable = [group for group in plan.groups if group.problem is None and not group.is_automatic]
     sources = {volume.source for group in plan.groups for volume in group.volumes}
     if is_missing_since_restore(view.nodes.get(plan.node_id)) and "backup" in sources and "standby" not in sources:
@@ -404,9 +409,13 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
         commands = (command_line("pyswarm node failover", ref),)
         return Advice(_failover_phrase(view, plan, movable) + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
-        dry_run = command_line("pyswarm node failover --dry-run", ref)
-        return Advice(f"see why the copies of its volumes cannot be used{aside}", (dry_run,))
-    return Advice(caveats, ()) if caveats else None
+        return Advice(f"see why the copies of its volumes cannot be used{aside}", (_dry_run_command(view, plan),))
+    return Advice("; ".join(caveats), ()) if (caveats := _caveats(plan)) else None
+
+
+def _note_of_caveats(plan: HostLossPlan) -> str:
+    """Returns the plan's caveats as a sentence that is appended to another, or an empty string if it has none."""
+    return f". Note that {'; '.join(caveats)}" if (caveats := _caveats(plan)) else ""
 
 
 def _caveats(plan: HostLossPlan) -> list[str]:

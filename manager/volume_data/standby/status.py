@@ -4,7 +4,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.replication import StandbyStatus
 from pyswarm.common.types.service import SECOND_NS
@@ -12,6 +11,7 @@ from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.durations import go_duration
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import later_epoch_advice
 from pyswarm.manager.resources.volume_records.dataset import Dataset
 from pyswarm.manager.resources.volume_records.groups import Groups, groups_in
 from pyswarm.manager.resources.volume_records.outdated import is_overwritten
@@ -52,8 +52,7 @@ def _status(
     if state.newer_node_id:
         newer = view.nodes.display_name(state.newer_node_id)
         warnings.append(
-            f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
-            f"{quoted_command('pyswarm volume failover', on_host(view.nodes.ref_of(volume.node_id), name))}, or "
+            f"volume {name} is outdated, as {newer} has a newer copy: {later_epoch_advice(view, volume)}, or "
             f"remove {on_host(view.nodes.ref_of(state.newer_node_id), name)}"
         )
     warnings += (f"{ref} has the writes that volume {name} lost in its failover" for ref in unsent_refs)

@@ -27,7 +27,7 @@ from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.replacement import kept_stem
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.copies import later_epoch_advice, removal_command, volume_ref
 from pyswarm.manager.resources.volume_records.dataset import Dataset, is_gone
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.mounts import volume_id
@@ -93,8 +93,7 @@ def plan_replacement(
         raise FailedPrecondition(f"only one of {name} and {source.spec.name} is a single file: choose other data")
     if volume.replication.newer_node_id:
         raise FailedPrecondition(
-            f"another node has a newer copy of volume {name}: run "
-            f"{quoted_command('pyswarm volume failover', volume_ref(view, volume))} first"
+            f"another node has a newer copy of volume {name}: first {later_epoch_advice(view, volume)}"
         )
     planned = ReplacementPlan(volume, source, node, name)
     if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:

@@ -103,6 +103,7 @@ def test_a_restored_swarm_names_the_volume_that_blocks_the_failover_to_a_newer_c
     user.world.wait(70)
     (waiting,) = (task for task in user.world.store.view.tasks.values() if task.is_wanted and not task.is_placed)
     removal, failover = suggested_in(waiting.status.err)
+    assert suggested_in(user.run("volume ls")) == [removal, failover]
     user.run(" ".join(removal))
     user.run(" ".join([*failover, "--force"]))
 
@@ -227,3 +228,18 @@ def test_a_standby_that_its_host_no_longer_has_is_not_offered(user: User) -> Non
     user.run(f"node failover --force {first.name}")
 
     assert user.started_on[-1] == (1,)
+
+
+def test_a_dry_run_does_not_suggest_itself(user: User) -> None:
+    first = user.up_with_backup({})
+    for other in user.world.hosts:
+        if other is not first:
+            user.run(f"node update --availability pause {other.name}")
+    user.lose(first)
+    user.world.wait(60)
+    dry_run = ["node", "failover", "--dry-run", first.name]
+
+    output = user.world.pyswarm(*dry_run).output
+
+    assert f"{first.name} is down. The copies of its volumes cannot be used" in output
+    assert dry_run not in map(list, suggested_in(output))
