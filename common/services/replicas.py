@@ -138,7 +138,7 @@ def ready_until(task: Task, node: Node | None, in_slot: Iterable[Task]) -> datet
 
 def _needed_for_lost_task(later: Task) -> datetime | None:
     """Returns since when a later task of the replica has been needed in place of a lost task. Returns None for
-    the task of an update or a rebalancing, which may have been created while the lost task still served.
+    the task of an update, a restart or a rebalancing, which may have been created while the lost task served.
     """
     is_replacement = later.reason not in (MADE_BY_UPDATE, MADE_BY_RESTART) and not later.replaces
     return later.needed_since or (later.created_at if is_replacement else None)

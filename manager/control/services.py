@@ -80,7 +80,7 @@ from pyswarm.manager.resources.fileversions.present import with_newest
 from pyswarm.manager.resources.volume_records import release_service
 from pyswarm.manager.resources.volume_records.image_mounts import require_databases_in_use
 from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
-from pyswarm.manager.resources.volume_records.ownership import record_external
+from pyswarm.manager.resources.volume_records.ownership import newly_external
 from pyswarm.manager.resources.volume_records.paths import with_paths
 from pyswarm.manager.resources.volume_records.pins import only_unpins
 from pyswarm.manager.resources.volume_records.settings import check_mounts
@@ -427,7 +427,8 @@ class ServiceChanges:
             versions = changed if tx.can_store(NEW_FORMAT) else replace(changed, canaries=None)
             changed = with_paths(tx, replace(changed, endpoint=with_endpoint(tx.view, versions).endpoint))
             tx.update(changed)
-            record_external(tx, changed)
+            for volume in newly_external(tx.view, changed):
+                tx.update(volume)
             return changed
 
         return await self._store_service(build, "service update", existing)
@@ -517,7 +518,8 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
     check_service(visible, service, None, tx.now)
     service = with_paths(tx, with_endpoint(tx.view, service))
     tx.create(service)
-    record_external(tx, service)
+    for volume in newly_external(tx.view, service):
+        tx.update(volume)
     return service
 
 

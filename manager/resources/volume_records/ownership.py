@@ -43,7 +43,6 @@ from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.copies import Provenance
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path
-from pyswarm.manager.consensus.state.transaction import Transaction
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.volume_records.mounts import mounts_of_volume, stand_in
 
@@ -263,16 +262,19 @@ def as_used_by(view: View, volume: Volume, task: Task, *, is_first_use: bool) ->
     return replace(volume, provenance=Provenance(made_for=made_for, is_external=is_external))
 
 
-def record_external(tx: Transaction, service: Service) -> None:
-    """Records the volumes that the service declares external as such. That cannot be left to the service's tasks,
-    because none of them may ever get a node.
+def newly_external(view: View, service: Service) -> list[Volume]:
+    """Returns the changed records of the volumes that the service is the first to declare external. That change
+    cannot be left to the service's tasks, because none of them may ever get a node.
     """
     task = stand_in(service.spec, 1)
-    for name in {mount.source for mount in task.spec.container_spec.mounts}:
-        for volume in list(tx.view.volumes.named(name)):
-            known = volume.provenance
-            if known is not None and not known.is_external and _declared(volume, [task]).is_external:
-                tx.update(replace(volume, provenance=replace(known, is_external=True)))
+    return [
+        replace(volume, provenance=replace(known, is_external=True))
+        for name in {mount.source for mount in task.spec.container_spec.mounts}
+        for volume in view.volumes.named(name)
+        if (known := volume.provenance) is not None
+        and not known.is_external
+        and _declared(volume, [task]).is_external
+    ]
 
 
 def as_found(volume: Volume, engine_labels: Mapping[str, str]) -> Volume:
