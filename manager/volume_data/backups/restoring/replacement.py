@@ -425,7 +425,8 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     make room for a new standby. If it may be the last copy of the replaced data, it is kept as an ordinary volume
     instead.
 
-    If the standby's node does not answer, ``standby.decisions`` deals with the copy later.
+    If the standby's node does not answer, or the node that keeps the replaced data does not, ``standby.decisions``
+    deals with the copy later.
     """
     following, node_id = advanced(op, Stage.STARTING_TASKS), data.standby_node_id
     if is_gone(view, node_id):
@@ -444,7 +445,9 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     )
     mark = data.swap.set_aside and replace(data.swap.set_aside, reason=SetAsideReason.STANDBY)
     order = replace(replica_order(volume, node_id), set_aside=mark)
-    return Run([Order.of(node_id, action, order)], then, on_error=lambda _error: following)
+    witness = "" if data.is_standby_last_copy else data.node_id
+    job = Order.of(node_id, action, order)._replace(witness=witness)
+    return Run([job], then, on_error=lambda _error: following)
 
 
 def _why_not_started(view: View, task: Task) -> str:

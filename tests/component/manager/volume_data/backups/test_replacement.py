@@ -119,6 +119,13 @@ async def test_a_swap_cannot_be_cancelled_and_is_asked_for_again(world: World) -
     assert (await world.swarm.ended(op)).state is OperationState.COMPLETED
 
 
+async def test_the_standby_is_deleted_only_while_the_host_with_the_replaced_data_answers(world: World) -> None:
+    op = await world.begin("replica.drop")
+    step = KINDS[op.spec.kind].next_step(world.store.view, op)
+    assert isinstance(step, steps.Run)
+    assert [order.witness for order in step.orders] == [world.before.node_id]
+
+
 @pytest.mark.parametrize("former", [FormerData.MISSING, FormerData.DAMAGED])
 async def test_a_standby_that_is_the_last_copy_of_the_old_data_is_kept(world: World, former: FormerData) -> None:
     await world.store.update(lambda tx: tx.update(replace(world.volume, is_missing=True)))
