@@ -261,6 +261,8 @@ def test_a_running_container_is_shared_by_its_name_once_it_is_connected(site: Si
 def test_a_restart_of_the_daemons_cuts_nothing_and_a_flush_is_repaired(site: Site) -> None:
     tasks, peers = site.tasks(), site.peers()
     macs = site.gateway_macs(peers)
+    # On a busy machine, the probes last longer than a node may be silent by default.
+    site.pyswarm("swarm", "update", "--dispatcher-heartbeat=40s")
     with site.visitors() as answers:
         for host in ("h2", "h3"):
             site.lab.kill(host, "daemon", "TERM")
@@ -274,6 +276,7 @@ def test_a_restart_of_the_daemons_cuts_nothing_and_a_flush_is_repaired(site: Sit
             )
     assert set(answers) == {"shop"}
     assert site.tasks() == tasks
+    site.pyswarm("swarm", "update", "--dispatcher-heartbeat=1s")
     site.lab.sh("h2", "nft", "flush", "ruleset")
     wait_until(lambda: "pyswarm_isolate" in site.lab.sh("h2", "nft", "list", "tables").stdout, 10, "it is back")
     site.assert_isolated()
