@@ -127,6 +127,8 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     if len(good) < len(backups):
         kept |= _kept_by_rules(good, keep)
     elsewhere = [b.original_id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
+    # A host that is down may return after the volume's own host is lost.
+    elsewhere = elsewhere or [b.original_id for b in good if b.repository.node_id != volume.node_id]
     if volume.replacement is not None:
         earlier = [backup for backup in good if volume.is_superseded(backup.fresh_at)]
         # The backup that follows a restore at once is an extra backup, and the user may still want to try another

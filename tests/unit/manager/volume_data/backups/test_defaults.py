@@ -203,9 +203,10 @@ def test_default_backups_expire_a_week_after_their_volume_is_removed() -> None:
     assert changes(view_of(expiring), NOW + week, "u") == [backup(5)]
 
 
-def test_retention_keeps_the_last_backup_on_another_host() -> None:
+@pytest.mark.parametrize("other", [node("h2"), node("h2", down_minutes=2)], ids=["up", "down"])
+def test_retention_keeps_the_last_backup_on_another_host(other: Node) -> None:
     volume = replace(VOLUME, settings=VolumeSettings(backup_keep="1"))
-    view = view_of(volume, backup(1, "removed"), backup(2, "h1"), backup(3), backup(4))
+    view = view_of(volume, other, backup(1, "removed"), backup(2, "h1"), backup(3), backup(4))
     assert retention.expired_backups(view) == [backup(4)]
 
 
