@@ -54,7 +54,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "the newest backup stays",
         (
             Edit("kept_times", "list(latest.values())[-count:]", "list(latest.values())[:count]"),
-            Edit("_kept", "kept.union(elsewhere[-1:])", "kept"),
+            Edit("_newest_elsewhere", "(*outside[-1:], *readable[-1:])", "()"),
         ),
         (_WALKS,),
     ),

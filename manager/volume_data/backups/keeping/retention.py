@@ -3,7 +3,7 @@
 1. A volume's keep rules (``backup_keep``, such as ``7d,4w``) apply to its scheduled backups, and only while it has
    a schedule.
 2. A lost or damaged backup never pushes out a good backup, as the rules also apply to the good backups alone. The
-   newest good scheduled backup outside the volume's host stays too.
+   newest good scheduled backup outside the volume's host stays too, also while the other host is down.
 3. The rules also apply to the sets (backups of several volumes from one moment) that two volumes share, so that
    such backups stay together.
 4. The backups that a deployment in a Compose project's history names stay, except as in 6. Other backups from
@@ -82,6 +82,7 @@ def expired_backups(view: View, contain: Contain = no_containment) -> list[Backu
     schedule, are not returned.
     """
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
+    good_copies = records.by_volume(records.existing(view, (b for b in records.listed(view) if b.is_scheduled)))
     replaced_at = {}
     for volume in view.volumes.values():
         if volume.replacement is not None:
@@ -91,6 +92,7 @@ def expired_backups(view: View, contain: Contain = no_containment) -> list[Backu
             with contain(FailedObject("backups", volume.uid)):
                 kept = _kept(view, volume, own) | _kept_in_sets(volume, index, replaced_at)
                 kept |= _kept_at_own_interval(volume, records.existing(view, own), every_s)
+                kept |= _newest_elsewhere(view, volume, good_copies.get(volume.uid, ()))
                 expired += [backup for backup in own if backup.original_id not in kept]
     held = held_backups(view)
     return [backup for backup in expired if backup.original_id not in held and not backup.is_held]
@@ -118,24 +120,29 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
 def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     """Returns the IDs of the ``backups`` that the volume's keep rules (such as ``7d,4w``) keep.
 
-    A lost or damaged backup does not push out a good backup, and the newest good backup outside the volume's host
-    stays. After a restore, the restored backup stays until two newer good backups exist, and so do the earlier
-    backups that the rules would keep without the newer ones.
+    A lost or damaged backup does not push out a good backup. After a restore, the restored backup stays until two
+    newer good backups exist, and so do the earlier backups that the rules would keep without the newer ones.
     """
     good, keep = records.existing(view, backups), volume.settings.backup_keep
     kept = _kept_by_rules(backups, keep)
     if len(good) < len(backups):
         kept |= _kept_by_rules(good, keep)
-    elsewhere = [b.original_id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
-    # A host that is down may return after the volume's own host is lost.
-    elsewhere = elsewhere or [b.original_id for b in good if b.repository.node_id != volume.node_id]
     if volume.replacement is not None:
         earlier = [backup for backup in good if volume.is_superseded(backup.fresh_at)]
         # The backup that follows a restore at once is an extra backup, and the user may still want to try another
         # earlier backup.
         if len(good) - len(earlier) <= 1:
             kept |= {volume.replacement.backup_id, *_kept_by_rules(earlier, keep)}
-    return kept.union(elsewhere[-1:])
+    return kept
+
+
+def _newest_elsewhere(view: View, volume: Volume, good_copies: Sequence[Backup]) -> set[str]:
+    """Returns the IDs of the newest backup with a copy outside the volume's host, and of the newest backup with
+    such a copy that can be read now. A host that is down may return after the volume's own host is lost.
+    """
+    outside = [copy for copy in good_copies if copy.repository.store or copy.repository.node_id != volume.node_id]
+    readable = [copy for copy in outside if is_elsewhere(view, copy.repository, volume.node_id)]
+    return {copy.original_id for copy in (*outside[-1:], *readable[-1:])}
 
 
 def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: int) -> set[str]:

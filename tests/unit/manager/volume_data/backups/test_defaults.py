@@ -210,6 +210,17 @@ def test_retention_keeps_the_last_backup_on_another_host(other: Node) -> None:
     assert retention.expired_backups(view) == [backup(4)]
 
 
+@pytest.mark.parametrize(
+    "older",
+    [[backup(3, "h1"), backup(3, id="copy", copy_of="b3")], [backup(3), backup(50_000, "h3")]],
+    ids=["with a copy on its own host", "with an old backup on a third host"],
+)
+def test_retention_keeps_the_newest_backup_of_a_host_that_is_down(older: list[Backup]) -> None:
+    volume = replace(VOLUME, settings=VolumeSettings(backup_keep="1"))
+    view = view_of(volume, node("h2", down_minutes=2), backup(1, "h1"), backup(2, "h1"), *older)
+    assert retention.expired_backups(view) == [backup(2, "h1")]
+
+
 def test_data_without_a_copy_elsewhere_is_a_notice() -> None:
     def remedies(*objects: Stored) -> list[str]:
         assert problems(*objects) == []
