@@ -52,8 +52,8 @@ def _status(
     if state.newer_node_id:
         newer = view.nodes.display_name(state.newer_node_id)
         warnings.append(
-            f"volume {name} is outdated, as {newer} has a newer copy: {later_epoch_advice(view, volume)}, or "
-            f"remove {on_host(view.nodes.ref_of(state.newer_node_id), name)}"
+            f"volume {name} is outdated, as {newer} has a newer copy: {later_epoch_advice(view, volume)}. "
+            f"To discard the newer copy instead, remove {on_host(view.nodes.ref_of(state.newer_node_id), name)}"
         )
     warnings += (f"{ref} has the writes that volume {name} lost in its failover" for ref in unsent_refs)
     if not is_path(name):

@@ -429,7 +429,8 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     deals with the copy later.
     """
     following, node_id = advanced(op, Stage.STARTING_TASKS), data.standby_node_id
-    if is_gone(view, node_id):
+    witness = "" if data.is_standby_last_copy else data.node_id
+    if is_gone(view, node_id) or (witness and is_gone(view, witness)):
         return Run((), lambda _tx, _results: following)
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
@@ -445,7 +446,6 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     )
     mark = data.swap.set_aside and replace(data.swap.set_aside, reason=SetAsideReason.STANDBY)
     order = replace(replica_order(volume, node_id), set_aside=mark)
-    witness = "" if data.is_standby_last_copy else data.node_id
     job = Order.of(node_id, action, order)._replace(witness=witness)
     return Run([job], then, on_error=lambda _error: following)
 

@@ -92,9 +92,8 @@ def plan_replacement(
     ):
         raise FailedPrecondition(f"only one of {name} and {source.spec.name} is a single file: choose other data")
     if volume.replication.newer_node_id:
-        raise FailedPrecondition(
-            f"another node has a newer copy of volume {name}: first {later_epoch_advice(view, volume)}"
-        )
+        newer, advice = view.nodes.display_name(volume.replication.newer_node_id), later_epoch_advice(view, volume)
+        raise FailedPrecondition(f"{newer} has a newer copy of volume {name}: first {advice}")
     planned = ReplacementPlan(volume, source, node, name)
     if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
         planned = ReplacementPlan(volume, source, node, info.real_path, info.mount_point == info.real_path)

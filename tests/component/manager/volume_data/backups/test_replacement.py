@@ -13,7 +13,7 @@ from support.managers import eventually
 
 from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.types import Task, TaskState, TaskStatus, Volume, VolumeSpec
+from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
@@ -124,6 +124,12 @@ async def test_the_standby_is_deleted_only_while_the_host_with_the_replaced_data
     step = KINDS[op.spec.kind].next_step(world.store.view, op)
     assert isinstance(step, steps.Run)
     assert [order.witness for order in step.orders] == [world.before.node_id]
+
+    host, down = world.store.view.nodes.find(world.before.node_id), NodeStatus(state=NodeState.DOWN)
+    await world.store.update(lambda tx: tx.update(replace(host, status=down)))
+    step = KINDS[op.spec.kind].next_step(world.store.view, op)
+    assert isinstance(step, steps.Run)
+    assert not step.orders
 
 
 @pytest.mark.parametrize("former", [FormerData.MISSING, FormerData.DAMAGED])
