@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.causes import PortFault
 from pyswarm.common.command_lines import command_line, option, stack_or_compose
 from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL, STACK_LABEL
 from pyswarm.common.text import abridged
@@ -19,7 +20,7 @@ from pyswarm.manager.resources.domains.availability import Availability, Fault, 
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.status import why_proxies
-from pyswarm.manager.resources.domains.tasks import is_stopped, routed_domains
+from pyswarm.manager.resources.domains.tasks import is_stopped, routed_domains, serving_tasks
 from pyswarm.manager.resources.domains.why import why_certificate, why_not_revoked
 from pyswarm.manager.tasks.deployments.history import history_of, is_of_project, rollback_target
 
@@ -68,6 +69,10 @@ def _service_request_problem(view: View, service: Service, availability: Availab
     if secret_id and (why := why_passwords(view, secret_id)):
         return _problem(service, domains, why, None, instruction(why.hint), ())
     findings = {domain: finding for domain in domains if (finding := availability.finding_for(domain))}
+    tasks = serving_tasks(view, service)
+    if tasks and all(task.status.port_fault is PortFault.CLOSED for task in tasks):
+        # The hosts report closed ports only once they have lasted, which confirms what the leader has seen.
+        findings |= {domain: fault for domain, fault in availability.closed_ports.items() if domain in domains}
     if not findings:
         return None
     worst = min(findings.values(), key=lambda finding: finding.problem.state is not DomainState.UNAVAILABLE)

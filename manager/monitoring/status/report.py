@@ -16,6 +16,7 @@ The rules for the result:
 - A service that lacks ready tasks for too long is an error, whatever the cause (``shortfall.py``). So is a node or
   manager that is missing.
 - A problem that explains a service's trouble is an error, whatever its own severity.
+- Tasks that do not answer are no further problem of a service whose domain is already listed as unavailable.
 - A drained or paused node is a problem only while a service waits for it.
 - Errors come before warnings. Then problems are sorted by kind, the nearest to the root cause first, and then by
   age.
@@ -182,14 +183,14 @@ def swarm_status(view: View, facts: StatusFacts, checks: Checks) -> SwarmStatus:
     the errors that arose while the facts were gathered, and gets those that arise here.
     """
     causes = _RootCauses(view, facts, checks)
-    own, affected, broken = _service_problems(view, facts, causes, checks)
+    of_requests = _run(checks, {Check.REQUESTS: lambda: request_problems(view, facts.availability)})
+    own, affected, broken = _service_problems(view, facts, causes, of_requests, checks)
     found = [*causes.problems, *own]
     found += _run(checks, {Check.CERTIFICATES: lambda: certificate_problems(view, facts.now)})
-    breaking: _Checklist = {
-        Check.REQUESTS: lambda: request_problems(view, facts.availability),
-        Check.FAILURES: lambda: own_failure_problems(view, facts.failures, is_limited=facts.is_limited),
+    failures: _Checklist = {
+        Check.FAILURES: lambda: own_failure_problems(view, facts.failures, is_limited=facts.is_limited)
     }
-    for problem in _run(checks, breaking):
+    for problem in (*of_requests, *_run(checks, failures)):
         found.append(problem)
         broken.update(problem.affected)
     found += _run(checks, {Check.ELECTIONS: lambda: repeated_elections(facts.stalled_leaders)})
@@ -280,10 +281,10 @@ def _checks_with_leader(view: View, facts: StatusFacts) -> _Checklist:
 
 
 def _service_problems(
-    view: View, facts: StatusFacts, causes: "_RootCauses", checks: Checks
+    view: View, facts: StatusFacts, causes: "_RootCauses", of_requests: Sequence[Problem], checks: Checks
 ) -> tuple[list[Problem], dict[str, list[str]], set[str]]:
     """Returns the services' own problems, the names of the affected services by the ID of their root cause, and
-    the names of all services that have an error.
+    the names of all services that have an error. ``of_requests`` are the problems of the requests to domains.
     """
     own: list[Problem] = []
     affected: dict[str, list[str]] = {}
@@ -292,14 +293,20 @@ def _service_problems(
     with checks.running(Check.MISSING_IMAGES):
         imageless = missing_images(view, facts.missing_images)
     own_ids: dict[str, str] = {}
-    for health in facts.services:
+    outage_ids = {problem.subject_id: problem.id for problem in of_requests if problem.severity is Severity.ERROR}
+    for examined in facts.services:
+        health, own_id = examined, f"service/{examined.service.id}"
         with checks.examining(health.service):
+            # A problem that was listed before stays, as its disappearance would be announced as its end.
+            is_new = (own_id, Severity.ERROR) not in facts.first_seen
+            if is_new and health.service.id in outage_ids and health.is_unresponsive:
+                health, own_ids[own_id] = health._replace(faulty=()), outage_ids[health.service.id]
             if root := causes.root_of(health):
                 affected.setdefault(root, []).append(health.service.spec.name)
                 broken.add(health.service.spec.name)
             elif problem := _own_problem(view, health, facts, imageless.get(health.service.id)):
                 own.append(problem)
-                own_ids[f"service/{health.service.id}"] = problem.id
+                own_ids.setdefault(own_id, problem.id)
                 if problem.severity is Severity.ERROR:
                     broken.add(health.service.spec.name)
     own_ids |= {f"service/{service.id}": unexamined_id(service) for service in checks.unexamined.values()}
@@ -369,7 +376,7 @@ def _with_affected_and_since(problem: Problem, affected: Sequence[str], facts: S
     forgets old tasks and has no time for some problems.
     """
     if affected:
-        problem = replace(problem, affected=tuple(sorted(affected)), severity=Severity.ERROR)
+        problem = replace(problem, affected=tuple(sorted({*problem.affected, *affected})), severity=Severity.ERROR)
     seen_at = facts.first_seen.get((problem.id, problem.severity), facts.now)
     return replace(problem, since=min(problem.since or facts.now, seen_at))
 

@@ -22,6 +22,7 @@ from support.status_world import (
 from pyswarm.common.causes import DecisionCause, PortFault
 from pyswarm.common.docker.labels import EXPOSE_LABEL
 from pyswarm.common.types import (
+    Domain,
     Endpoint,
     PortConfig,
     RestartPolicy,
@@ -31,6 +32,7 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.common.types.domain_status import DomainProblem, DomainState
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.service import SECOND_NS, ReplicatedMode, ServiceMode, ServiceStop
 from pyswarm.common.types.status import Level, Severity
@@ -39,6 +41,7 @@ from pyswarm.manager.monitoring.status.report import StatusFacts
 from pyswarm.manager.monitoring.status.running_faults import memory_kill_note
 from pyswarm.manager.monitoring.status.services import examine, failure_problem
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
+from pyswarm.manager.resources.domains.availability import Availability, Fault, ObservedFault
 from pyswarm.manager.tasks.dispatcher.statuses import next_status
 from pyswarm.manager.tasks.orchestrator import actions
 
@@ -135,6 +138,22 @@ def test_unresponsive_tasks_are_an_error_if_no_other_task_is_left(
     assert (problem.title, problem.severity) == (f"Service web has a task that {words}", severity)
     assert problem.cause.endswith(f"Tasks that do not answer: {faulty} of 2.")
     assert failure_problem(view, web, {1}, NOW, silent) == replace(problem, since=None)
+
+
+@pytest.mark.parametrize(("fault", "is_confirmed"), [(PortFault.CLOSED, False), (PortFault.STALLED, True)])
+@pytest.mark.parametrize("was_listed", [False, True])
+def test_the_outage_of_a_domain_is_not_listed_again_for_its_tasks(
+    fault: PortFault, is_confirmed: bool, was_listed: bool
+) -> None:
+    domain = Domain(name="shop.test")
+    web = replace(WEB, endpoint=Endpoint(domains=(domain,)))
+    why = DomainProblem(DomainState.UNAVAILABLE, "clients get 503", hint="read the log")
+    found = Availability({domain: ObservedFault(Fault.NOT_LISTENING, why, ago(50), ago(5), is_confirmed)})
+    view = view_of(web, replace(replica(1, port_fault=fault), domain_port=80))
+    first_seen = {(f"service/{web.id}", Severity.ERROR): ago(30)} if was_listed else {}
+    facts = StatusFacts(NOW, [examine(view, web, NOW)], availability={web.id: found}, first_seen=first_seen)
+    kinds = [problem.kind for problem in checked_status(view, facts).problems if problem.subject_id == web.id]
+    assert kinds == (["service", "domain"] if was_listed else ["domain"])
 
 
 def test_the_fault_of_a_task_that_was_replaced_is_over() -> None:
