@@ -103,6 +103,11 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = ""
 
 
+#: How long the engine may take to create or connect a container with a reserved address. A creation may include
+#: copying the image's volumes.
+ATTACH_TIMEOUT_S = 120.0
+
+
 class ContainerAttachment(msgspec.Struct, frozen=True, kw_only=True):
     """The networks, addresses and nameservers that were reserved for a standalone container on an overlay
     network.

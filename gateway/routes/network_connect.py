@@ -4,7 +4,7 @@ connect``.
 The engine would choose an address that may be in use on another host. So the cluster is first asked to reserve an
 address, and the engine is told to use it; the engine still owns the container. Once the engine has answered, the
 agent keeps the reservation only while a container has the address. It also releases a reservation for which no
-container appears soon.
+container appears in time.
 
 Programs such as Watchtower and Portainer replace a container by sending back what ``inspect`` has shown for it.
 Those settings contain what this module has changed in the first request.
@@ -19,7 +19,7 @@ from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.network.interfaces import INTERFACE_OPTION, standalone_egress_interface
-from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
+from pyswarm.common.nodes.control import ATTACH_TIMEOUT_S, AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
@@ -41,8 +41,6 @@ _CREATE_API: Api = (1, 44)
 _CONNECT_API: Api = (1, 54)
 #: The first version in which clients may name several networks when they create a container.
 _SEVERAL_API: Api = (1, 44)
-#: The timeout for creating a container, which may include copying its image's volumes.
-CREATE_TIMEOUT_S = 120.0
 #: On a container whose own name servers were replaced by the swarm's resolver: ``RESOLVER=SERVER,SERVER``. It
 #: passes those servers on to a container that is made from this container's settings.
 _DNS_LABEL = "com.pyswarm.dns"
@@ -214,7 +212,7 @@ class _ContainerCreation:
                 "POST",
                 f"/containers/create{self._query}",
                 body,
-                timeout_s=CREATE_TIMEOUT_S,
+                timeout_s=ATTACH_TIMEOUT_S,
                 api=max(self._asked, _CREATE_API),
             )
             container_id = str(created["Id"])
@@ -285,7 +283,9 @@ async def _connect(
     engine = (await backend.node.info()).engine
     try:
         path = f"/networks/{attachment.network}/connect"
-        await backend.engine.ask_json(engine, "POST", path, new, api=max(asked, _CONNECT_API))
+        await backend.engine.ask_json(
+            engine, "POST", path, new, timeout_s=ATTACH_TIMEOUT_S, api=max(asked, _CONNECT_API)
+        )
     finally:
         await _release_if_unused(backend, attachment)
 
@@ -294,7 +294,7 @@ async def _release_if_unused(backend: Backend, attachment: ContainerAttachment) 
     """Tells the agent that the engine has answered, so that it keeps the reservation only while a container has
     the address. The container may be removed or disconnected before the agent has first seen it.
     """
-    # An agent that misses this call releases an unused address a little later.
+    # An agent that misses this call releases an unused address later.
     with suppress(PyswarmError):
         await backend.node.detach(attachment.place_id)
 
