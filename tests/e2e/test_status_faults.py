@@ -37,8 +37,13 @@ volumes:
 NO_TABLE = 'relation "orders" does not exist'
 #: Hosts probe each other every 30 s, and the results count once they have been ready for 45 s.
 TIMEOUT_S = 90
-#: The status reports a first image that takes over a minute to reach its host, as it can on a busy machine.
-SLOW_IMAGE = re.compile(r"ERROR .* waits for its image\n +Since: +(About a minute|\d+ minutes) ago")
+#: The status reports a first image that takes over a minute to reach its host, as it can on a busy machine. That
+#: error lasts until the container's process has started.
+_LATE = r"\n +Since: +(About a minute|\d+ minutes) ago"
+SLOW_IMAGE = re.compile(
+    rf"ERROR .* waits for its image{_LATE}"
+    rf"|ERROR .* has no running task{_LATE}\n +Cause: .* state\s+starting\s+for\s+less\s+than\s+a\s+minute"
+)
 
 
 @dataclass
