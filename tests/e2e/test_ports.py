@@ -402,12 +402,16 @@ def test_no_request_fails_when_daemons_and_engines_are_killed(cluster: Cluster, 
         assert who(outside, cluster.lab.ip(host))[0], "it leads on without its daemon"
         cluster.lab.start(host, "daemon")
         wait_until(lambda host=host: cluster.node_state(host) == "ready", 60, f"{host} is back")  # type: ignore[misc]
-    cluster.lab.kill("h3", "engine", "KILL")
-    cluster.lab.start("h3", "engine")
-    wait_until(lambda: cluster.node_state("h3") == "ready", 60, "h3 has its engine again")
     counts = client.stop()
     assert not client.failures, client.gaps
     assert not client.slow
+    # An engine that starts deletes its jump to DOCKER-USER and inserts it again, which can cost a packet.
+    client = outside.keep_asking([cluster.lab.ip(h) for h in cluster.hosts], 8080)
+    cluster.lab.kill("h3", "engine", "KILL")
+    cluster.lab.start("h3", "engine")
+    wait_until(lambda: cluster.node_state("h3") == "ready", 60, "h3 has its engine again")
+    counts += client.stop()
+    assert not client.failures, client.gaps
     assert counts["ok"] > 100
     wait_published(cluster, outside, web)
     assert cluster.starts_of("web") == started
