@@ -16,7 +16,7 @@ The rules for the result:
 - A service that lacks ready tasks for too long is an error, whatever the cause (``shortfall.py``). So is a node or
   manager that is missing.
 - A problem that explains a service's trouble is an error, whatever its own severity.
-- Tasks that do not answer are no further problem of a service whose domain is already listed as unavailable.
+- Tasks that do not answer are no further problem if a domain is unavailable because none of them listens.
 - A drained or paused node is a problem only while a service waits for it.
 - Errors come before warnings. Then problems are sorted by kind, the nearest to the root cause first, and then by
   age.
@@ -299,7 +299,8 @@ def _service_problems(
         with checks.examining(health.service):
             # A problem that was listed before stays, as its disappearance would be announced as its end.
             is_new = (own_id, Severity.ERROR) not in facts.first_seen
-            if is_new and health.service.id in outage_ids and health.is_unresponsive:
+            has_closed_ports = bool(facts.availability.get(health.service.id, Availability()).closed_ports)
+            if is_new and has_closed_ports and health.service.id in outage_ids and health.is_unresponsive:
                 health, own_ids[own_id] = health._replace(faulty=()), outage_ids[health.service.id]
             if root := causes.root_of(health):
                 affected.setdefault(root, []).append(health.service.spec.name)
