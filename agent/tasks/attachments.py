@@ -16,7 +16,7 @@ from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.db import DropTask, TaskRecord
 from pyswarm.agent.tasks.driver import TaskDriver
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.nodes.control import ATTACH_TIMEOUT_S
+from pyswarm.common.nodes.control import CREATE_OR_CONNECT_TIMEOUT_S
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import TaskState
@@ -25,7 +25,7 @@ log = get_logger("agent")
 
 #: How long an address stays reserved for a container that has not been created yet. The gateway reports when the
 #: engine has answered, so this time passes only if the gateway has died.
-UNUSED_S = ATTACH_TIMEOUT_S + 30.0
+UNUSED_S = CREATE_OR_CONNECT_TIMEOUT_S + 30.0
 RETRY_S = 1.0
 #: The delays before further checks after an event, because the engine reports a change a moment before its
 #: container list shows it. The first delay is short, because somebody may be waiting for a new container.

@@ -105,7 +105,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 #: How long the engine may take to create or connect a container with a reserved address. A creation may include
 #: copying the image's volumes.
-ATTACH_TIMEOUT_S = 120.0
+CREATE_OR_CONNECT_TIMEOUT_S = 120.0
 
 
 class ContainerAttachment(msgspec.Struct, frozen=True, kw_only=True):

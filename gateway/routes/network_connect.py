@@ -19,7 +19,7 @@ from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.network.interfaces import INTERFACE_OPTION, standalone_egress_interface
-from pyswarm.common.nodes.control import ATTACH_TIMEOUT_S, AttachOptions, ContainerAttachment
+from pyswarm.common.nodes.control import CREATE_OR_CONNECT_TIMEOUT_S, AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.common.types.task import SHORT_ID_CHARS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
@@ -212,7 +212,7 @@ class _ContainerCreation:
                 "POST",
                 f"/containers/create{self._query}",
                 body,
-                timeout_s=ATTACH_TIMEOUT_S,
+                timeout_s=CREATE_OR_CONNECT_TIMEOUT_S,
                 api=max(self._asked, _CREATE_API),
             )
             container_id = str(created["Id"])
@@ -284,7 +284,7 @@ async def _connect(
     try:
         path = f"/networks/{attachment.network}/connect"
         await backend.engine.ask_json(
-            engine, "POST", path, new, timeout_s=ATTACH_TIMEOUT_S, api=max(asked, _CONNECT_API)
+            engine, "POST", path, new, timeout_s=CREATE_OR_CONNECT_TIMEOUT_S, api=max(asked, _CONNECT_API)
         )
     finally:
         await _release_if_unused(backend, attachment)

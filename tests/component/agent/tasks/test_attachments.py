@@ -12,7 +12,7 @@ from pyswarm.agent.engine import ContainerInfo, EngineError, EngineEvent
 from pyswarm.agent.tasks.assignments import RemovedObject
 from pyswarm.agent.tasks.attachments import RECHECK_DELAYS_S, RETRY_S, UNUSED_S
 from pyswarm.agent.tasks.worker import UnremovedObjects
-from pyswarm.common.nodes.control import ATTACH_TIMEOUT_S
+from pyswarm.common.nodes.control import CREATE_OR_CONNECT_TIMEOUT_S
 from pyswarm.common.types import Network, NetworkAttachmentSpec, Task, TaskSpec
 from pyswarm.overlay.api import RESOLVER_ADDR
 
@@ -146,7 +146,7 @@ async def test_an_address_stays_reserved_while_the_engine_may_still_create_the_c
     place = an_attachment()
     async with bench(tmp_path, assigned=[NET, place]) as b:
         await b.worker.attached(place.id)
-        await b.clock.advance(ATTACH_TIMEOUT_S)
+        await b.clock.advance(CREATE_OR_CONNECT_TIMEOUT_S)
         make(b)
         await b.reaches(place, S.RUNNING, passing=False)
 
