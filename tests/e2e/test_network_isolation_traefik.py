@@ -259,10 +259,10 @@ def test_a_running_container_is_shared_by_its_name_once_it_is_connected(site: Si
 
 
 def test_a_restart_of_the_daemons_cuts_nothing_and_a_flush_is_repaired(site: Site) -> None:
+    # On a busy machine, the probes last longer than a node may lack its daemon by default.
+    site.pyswarm("swarm", "update", "--dispatcher-heartbeat=40s")
     tasks, peers = site.tasks(), site.peers()
     macs = site.gateway_macs(peers)
-    # On a busy machine, the probes last longer than a node may be silent by default.
-    site.pyswarm("swarm", "update", "--dispatcher-heartbeat=40s")
     with site.visitors() as answers:
         for host in ("h2", "h3"):
             site.lab.kill(host, "daemon", "TERM")

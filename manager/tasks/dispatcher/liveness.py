@@ -10,7 +10,7 @@ standby has lost it too.
 - A worker whose host never answers probes, because of a firewall or NAT, is down after ``RESTART_GRACE_S`` of
   silence.
 - A node whose host still answers is down after ``SLOW_GRACE_S`` of silence.
-- A node whose daemon has exited is down after ``RESTART_GRACE_S``.
+- A node whose daemon has exited is down after ``RESTART_GRACE_S``, or after ``GRACE`` longer heartbeat periods.
 - An overdue node that is not down yet, and whose daemon is not known to have exited, is *suspect*, and users see
   it as disconnected.
 - A leader that is itself behind with heartbeats suspects no node, and waits twice as long for a worker whose host
@@ -225,7 +225,7 @@ class Liveness:
         host also ends once the sending side gives up.
         """
         if (peer := self._peers.get(node_id)) is not None and self._is_fresh(peer, now_s):
-            peer.until_s = now_s + peer.grace_s
+            peer.until_s = now_s + max(peer.grace_s, self.limit_s(peer.period_s))
 
     def give_up(self, node_id: str) -> None:
         """Counts the node as lost until it is heard again."""

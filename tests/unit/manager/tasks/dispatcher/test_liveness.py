@@ -129,6 +129,14 @@ def test_a_node_that_closed_its_connection_is_waited_for() -> None:
     assert liveness.verdict("a", 5.0) is LivenessVerdict.ALIVE
 
 
+def test_a_long_heartbeat_period_gives_a_daemon_that_has_exited_as_much_time_as_a_silent_one() -> None:
+    liveness = Liveness(jitter_s=0.5)
+    liveness.heard("a", 0.0, 40.0)
+    liveness.hung_up("a", 1.0)
+    assert liveness.verdict("a", 121.0) is LivenessVerdict.EXITED
+    assert liveness.verdict("a", 121.5) is LivenessVerdict.LOST
+
+
 def test_a_connection_that_ends_after_a_silence_is_no_sign_of_a_restart() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", 0.0, 1.0)
