@@ -2,13 +2,12 @@
 processor a quarter of an hour.
 """
 
-import compileall
 import shutil
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from failover.guests import GUEST_SCRIPT
+from failover.guests import GUEST_SCRIPT, compile_for_guests
 from support.dependencies import pinned
 from systemd.hosts import HERE, NOT_CLONED, ROOT, make_once, run
 from systemd.wheels import requirements
@@ -40,7 +39,7 @@ def _make_root() -> None:
     """Makes the root folder, with Debian's packages and the wheels for Arm of pyswarm's dependencies."""
     run(str(_ROOT_SCRIPT), str(FOLDER))
     root = FOLDER / "root"
-    compileall.compile_dir(root / f"usr/lib/python{_PYTHON}", quiet=2)
+    compile_for_guests(root / f"usr/lib/python{_PYTHON}")
     markers = {"python_version": _PYTHON, "python_full_version": f"{_PYTHON}.0", "platform_machine": "aarch64"}
     standards = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, _GLIBC_MINOR + 1))]
     with TemporaryDirectory() as built:
@@ -51,14 +50,16 @@ def _make_root() -> None:
         options = [f"--platform={standard}_aarch64" for standard in standards]
         options += [f"--python-version={_PYTHON}", "--only-binary=:all:", f"--find-links={built}"]
         options += [f"--constraint={constraints}", f"--target={root / _LIBRARIES}"]
-        run(*_PIP, "install", *options, *requirements(**markers))
+        run(*_PIP, "install", "--no-compile", *options, *requirements(**markers))
+    compile_for_guests(root / _LIBRARIES)
 
 
 def _install_clone(root: Path) -> None:
     """Puts this clone's package, commands and units into the root folder."""
     with TemporaryDirectory() as scratch:
         clone, installed = shutil.copytree(ROOT, f"{scratch}/clone", ignore=NOT_CLONED), Path(scratch, "installed")
-        run(*_PIP, "install", "--no-deps", "--no-build-isolation", f"--target={installed}", clone)
+        run(*_PIP, "install", "--no-deps", "--no-build-isolation", "--no-compile", f"--target={installed}", clone)
+        compile_for_guests(installed)
         for script in (installed / "bin").iterdir():
             script.write_text(script.read_text().replace(sys.executable, f"/{_ENVIRONMENT}/bin/python"))
             shutil.move(script, root / "usr/local/bin")

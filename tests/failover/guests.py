@@ -4,7 +4,6 @@ They outlive the process that starts them, as a lab's hosts do. Whoever uses the
 namespace.
 """
 
-import compileall
 import json
 import os
 import signal
@@ -61,6 +60,14 @@ def make_disk() -> Path:
     run("cp", "--sparse=always", str(FOLDER / "disk"), str(disk))
     preinstall(disk)
     return disk
+
+
+def compile_for_guests(folder: Path) -> None:
+    """Compiles the modules in a folder, which would take an emulated processor minutes.
+
+    Bytecode serves only one release of Python. The guests run Debian 12's, and .venv may have a later release.
+    """
+    run("/usr/bin/python3", "-m", "compileall", "-q", "-j0", str(folder))
 
 
 class Guest:
@@ -177,7 +184,7 @@ class Guest:
         staged = self._folder / "source"
         exclude = "--exclude=__pycache__"
         run("rsync", "-a", "--delete", exclude, *(str(ROOT / name) for name in _COMPONENTS), str(staged))
-        compileall.compile_dir(staged, quiet=1)
+        compile_for_guests(staged)
         find = "echo /opt/pyswarm/current/lib/*/site-packages/pyswarm"
         installed = wait_until(lambda: self.sh(find, check=False), LIMIT_S, f"{self.name} is up", 2.0).strip()
         remote = f"rsync://{self.address}/root"
