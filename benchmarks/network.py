@@ -13,8 +13,6 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
 from netbench.found import bench_found  # noqa: E402 - the folders above are not packages
-from netbench.ipv6 import bench_ipv6  # noqa: E402
-from netbench.isolation import bench_isolation  # noqa: E402
 from netbench.paths import bench_paths  # noqa: E402
 from netbench.plain import bench_plain  # noqa: E402
 from netbench.programming import bench_programming, bench_published  # noqa: E402
@@ -34,7 +32,6 @@ ON_RIG: dict[str, Callable[[TwoHosts, int], Figures]] = {
     "rates": bench_rates,
     "programming": bench_programming,
     "published": bench_published,
-    "isolation": bench_isolation,
 }
 ON_LABS: dict[str, Callable[[Systems, int], Figures]] = {
     # First: once a host has had routing rules, its kernel takes the slower way to every route.
@@ -44,7 +41,7 @@ ON_LABS: dict[str, Callable[[Systems, int], Figures]] = {
     "names": bench_found,
     "queries": bench_queries,
 }
-PARTS = (*ON_RIG, "transports", "ipv6", *ON_LABS)
+PARTS = (*ON_RIG, "transports", *ON_LABS)
 HOSTS = 3
 
 
@@ -74,9 +71,6 @@ def measure(parts: Container[str], repeat: int, figures: list[Comparison | Sprea
         log("measuring: transports")
         transports = list(bench_transports(repeat))
         record("transports", transports, transport_rows(transports))
-    if "ipv6" in parts:
-        log("measuring: ipv6")
-        record("ipv6", bench_ipv6(repeat))
     if not any(name in parts for name in ON_LABS):
         return
     with both_systems(HOSTS, outside=1, prefixes=("bnet", "bnsw")) as systems:
