@@ -5,19 +5,13 @@ on a host itself.
 import statistics
 from typing import Any
 
-from names import connections_per_s, namespace_of, start_in
+from names import ACCEPTOR, connections_per_s, namespace_of, start_in
 from support.cluster import Cluster
 from support.env import wait_until
 
 PORT, DIRECT = 7080, 7180
 
 #: Listens on any address and answers one byte on each connection.
-ACCEPTOR = """
-import socket, sys
-s = socket.create_server(("0.0.0.0", int(sys.argv[1])), backlog=512); print("ready", flush=True)
-while True:
-    c, _ = s.accept(); c.recv(1); c.sendall(b"x"); c.close()
-"""
 
 
 def bench_mesh(cluster: Cluster, repeat: int) -> dict[str, Any]:

@@ -45,10 +45,9 @@ while time.monotonic() < until:
     count += 1
 print(count)
 """
-_ACCEPTOR = """
+ACCEPTOR = """
 import socket, sys
-s = socket.socket(); s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-s.bind((sys.argv[1], int(sys.argv[2]))); s.listen(512); print("ready", flush=True)
+s = socket.create_server(("0.0.0.0", int(sys.argv[1])), backlog=512); print("ready", flush=True)
 while True:
     c, _ = s.accept(); c.recv(1); c.sendall(b"x"); c.close()
 """
@@ -130,7 +129,7 @@ def bench_vip(cluster: Cluster, network: str, repeat: int) -> dict[str, Any]:
         for addr, rates, port in ((task.addr, direct, 7000 + 2 * number), (vip, through, 7001 + 2 * number)):
             # Each round has a port of its own, as earlier connections leave ports behind that would slow the
             # search for a free one.
-            server = start_in(behind, _ACCEPTOR, task.addr, str(port))
+            server = start_in(behind, ACCEPTOR, str(port))
             try:
                 rates.append(connections_per_s(netns, addr, port))
             finally:

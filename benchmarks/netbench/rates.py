@@ -5,7 +5,6 @@ connections to a task.
 from collections import defaultdict, deque
 from contextlib import ExitStack, closing
 
-import mesh
 import names
 from storebench.figures import log
 from support.overlay_net import NETWORK, mac_of, state
@@ -68,7 +67,7 @@ def bench_rates(rig: TwoHosts, repeat: int) -> list[Comparison]:
 
 
 def _rate(client: str, server: str, addr: str, port: int) -> float:
-    process = names.start_in(server, mesh.ACCEPTOR, str(port), core=names.SERVER_CORE)
+    process = names.start_in(server, names.ACCEPTOR, str(port), core=names.SERVER_CORE)
     try:
         return names.connections_per_s(client, addr, port, core=names.CLIENT_CORE, seconds=SECONDS)
     finally:
