@@ -328,7 +328,7 @@ class EngineRules(OverlayPart):
         found = []
         for table, chains in missing.items():
             gone, rules = len(plan.lost_chains({table: chains}, seen)), sum(len(kept) for kept in chains.values())
-            text = f"of the engine's in iptables' table {table}: {gone} chains, {rules} rules"
+            text = f"the engine's, in iptables' table {table} (chains: {gone}, rules: {rules})"
             found.append(Finding("rule", MISSING, text))
         log.warning("restored the engine's iptables rules, which had been removed", found=[f.text for f in found])
         self._on_repaired(found)
