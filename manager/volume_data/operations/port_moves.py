@@ -22,11 +22,19 @@ from pyswarm.manager.volume_data.operations.matching import require_matching
 from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 
 
-def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
-    """Returns the groups of the services whose label names this node as their port host. Groups with and without
+def services_by_port_host(view: View) -> dict[str, list[Service]]:
+    """Returns the services whose label names a port host, by the ID of that node."""
+    found: dict[str, list[Service]] = {}
+    for service in view.services.values():
+        if node_id := _port_host_id(service):
+            found.setdefault(node_id, []).append(service)
+    return found
+
+
+def labelled_groups(view: View, groups: Groups, labelled: Iterable[Service]) -> list[Group]:
+    """Returns the groups of the ``labelled`` services, which have the same port host. Groups with and without
     volumes count.
     """
-    labelled = [service for service in view.services.values() if _port_host_id(service) == node_id]
     found: list[Group] = []
     for service in sorted(labelled, key=lambda service: service.spec.name):
         slot_numbers = [task.slot for task in view.tasks.by_service(service.id) if task.is_wanted]
@@ -104,7 +112,7 @@ def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
     leave.
     """
     view, hostname = tx.view, tx.view.nodes.display_name(node_id)
-    groups = labelled_groups(view, groups_in(view), node_id)
+    groups = labelled_groups(view, groups_in(view), services_by_port_host(view).get(node_id, ()))
     capacity = TargetCapacity(view, view.nodes.values())
     placed = [(group, group.volumes[0].node_id) for group in groups if group.volumes]
     notes = []

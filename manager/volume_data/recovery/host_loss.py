@@ -57,7 +57,12 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness, named_constraint
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations.matching import constraint_remedy
-from pyswarm.manager.volume_data.operations.port_moves import is_held_on, labelled_groups, new_port_host
+from pyswarm.manager.volume_data.operations.port_moves import (
+    is_held_on,
+    labelled_groups,
+    new_port_host,
+    services_by_port_host,
+)
 from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
 
@@ -143,6 +148,7 @@ class LossPlanner:
         #: The replicas that start only once the user has confirmed that a database on the lost host has ended.
         self._awaiting_writer: set[Slot] = set()
         self._holders = holders(self._nodes.values())
+        self._by_port_host = services_by_port_host(view)
         self._has_store = bool(stores_of(view).stores)
         #: The names of the services that depend on a service, by its stack and name. Only dependents in the same
         #: stack count, as users who are limited to a stack must not learn of other stacks.
@@ -164,7 +170,7 @@ class LossPlanner:
         self._awaiting_writer = self._slots_awaiting_writer()
         with self._planner.without(node_id):
             groups = list(filter(self._must_move, self._planner.groups_on(node_id)))
-            labelled = labelled_groups(self._view, self._planner.groups, node_id)
+            labelled = labelled_groups(self._view, self._planner.groups, self._by_port_host.get(node_id, ()))
             held = [group for group in labelled if is_held_on(self._view, group, node_id)]
             stateless = self._stateless_plans({slot for group in (*groups, *held) for slot in group.slots})
             # A group with a standby has one node to go to, so others must not take its room.

@@ -66,10 +66,15 @@ def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
     names = {volume.name for group in groups for volume in group.volumes}
     services = []
     for service in plan.services:
-        if service.service_id in view.services:
+        if service.service_id not in view.services:
+            continue
+        # Each status goes through the plans of all hosts, so a service's plan is copied only if it may change.
+        if service.volumes or service.service_id in shared:
             volume_names = tuple(name for name in service.volumes if name in names)
             problem = _OTHER_STACK if service.service_id in shared else service.problem
             services.append(replace(service, volumes=volume_names, problem=problem))
+        else:
+            services.append(service)
     return replace(plan, services=tuple(services), groups=tuple(groups), domains=_visible_domains(plan, view))
 
 
