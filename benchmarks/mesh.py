@@ -11,8 +11,6 @@ from support.env import wait_until
 
 PORT, DIRECT = 7080, 7180
 
-#: Listens on any address and answers one byte on each connection.
-
 
 def bench_mesh(cluster: Cluster, repeat: int) -> dict[str, Any]:
     """Measures connections per second from outside: to a published port on the task's host, to that port on

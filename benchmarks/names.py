@@ -45,6 +45,7 @@ while time.monotonic() < until:
     count += 1
 print(count)
 """
+#: Listens on any address and answers one byte on each connection.
 ACCEPTOR = """
 import socket, sys
 s = socket.create_server(("0.0.0.0", int(sys.argv[1])), backlog=512); print("ready", flush=True)

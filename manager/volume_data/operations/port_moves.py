@@ -32,8 +32,8 @@ def services_by_port_host(view: View) -> dict[str, list[Service]]:
 
 
 def labelled_groups(view: View, groups: Groups, labelled: Iterable[Service]) -> list[Group]:
-    """Returns the groups of the ``labelled`` services, which have the same port host. Groups with and without
-    volumes count.
+    """Returns the groups of the services that ``services_by_port_host`` has found for a node (``labelled``).
+    Groups with and without volumes count.
     """
     found: list[Group] = []
     for service in sorted(labelled, key=lambda service: service.spec.name):

@@ -68,7 +68,7 @@ def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
     for service in plan.services:
         if service.service_id not in view.services:
             continue
-        # Each status goes through the plans of all hosts, so a service's plan is copied only if it may change.
+        # Copies are slow in a large swarm, and only volumes and shared groups can reveal another stack.
         if service.volumes or service.service_id in shared:
             volume_names = tuple(name for name in service.volumes if name in names)
             problem = _OTHER_STACK if service.service_id in shared else service.problem
