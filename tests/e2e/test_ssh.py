@@ -89,6 +89,7 @@ def test_a_swarm_is_managed_over_ssh_with_one_login_for_all_commands(single: Clu
         log_out(laptop.env["TMPDIR"])
         (laptop.home / "known_hosts").write_text(f"{single.lab.ip('h1')} {(laptop.home / 'key.pub').read_text()}")
         assert "Host key verification failed" in error_of()
-        config.write_text(f"{usual}ProxyCommand false\n")
-        assert "the jump host or ProxyCommand failed" in error_of()
+        for proxy in ("false", "sh -c 'echo SSH-x; cat >/dev/null'"):
+            config.write_text(f"{usual}ProxyCommand {proxy}\n")
+            assert "the jump host or ProxyCommand failed" in error_of()
         assert len(single.running("web")) == REPLICAS
