@@ -46,7 +46,7 @@ _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
 #: How much of the end of ssh's messages is read.
 _ERRORS_BYTES = 4096
 #: Phrases in ssh's errors which show that a password, or the confirmation of a host key, may help.
-_LOGIN_FAILURES = ("Permission denied", "Host key verification failed", "jump host")
+_LOGIN_FAILURES = ("Permission denied", "Host key verification failed")
 #: Phrases in ssh's errors which show that its proxy has failed. With a shared connection, ssh discards what its
 #: proxy prints, and names it UNKNOWN. The second phrase also comes if the proxy ends before ssh has written to it.
 _PROXY_FAILURES = ("closed by UNKNOWN", "banner exchange: Connection to UNKNOWN")
@@ -264,10 +264,10 @@ class _SshSession(RawIOBase):
                 self._errors.seek(max(self._errors.seek(0, os.SEEK_END) - _ERRORS_BYTES, 0))
                 lines = self._errors.read(_ERRORS_BYTES).decode(errors="replace").strip().splitlines()
                 reason = " ".join(lines[-2:]) or f"ssh ended with exit code {code}"
+                is_login = code == _SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES + _PROXY_FAILURES)
                 if any(words in reason for words in _PROXY_FAILURES):
                     reason = "the jump host or ProxyCommand failed. Log in with ssh itself to see why"
                 self._on_result(reason)
-                is_login = code == _SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES)
                 raise (LoginFailed if is_login else ConnectionFailed)(reason)
 
     def shutdown(self, how: int, /) -> None:
