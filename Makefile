@@ -46,7 +46,7 @@ check: venv ## Run ruff, mypy and the import rules, and check that the generated
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
-	.venv/bin/lint-imports --config pyproject.toml
+	.venv/bin/lint-imports pyproject.toml
 	deploy/gen-proto.sh --check
 	$(PY) deploy/gen-commands.py --check
 
