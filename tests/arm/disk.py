@@ -23,7 +23,7 @@ _PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
 
 def make_disk() -> Path:
     """Returns a new root disk, on which this clone is installed."""
-    scripts = (_ROOT_SCRIPT, GUEST_SCRIPT, HERE / "units.sh")
+    scripts = (Path(__file__), _ROOT_SCRIPT, GUEST_SCRIPT, HERE / "units.sh")
     make_once(FOLDER, _make_root, *(script.read_text() for script in scripts))
     disk = FOLDER / "installed"
     disk.unlink(missing_ok=True)
