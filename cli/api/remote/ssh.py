@@ -6,6 +6,7 @@ so it works on servers that forbid forwarding. All sessions of one ``SshTranspor
 """
 
 import os
+import re
 import shlex
 import signal
 import socket
@@ -50,6 +51,8 @@ _LOGIN_FAILURES = ("Permission denied", "Host key verification failed")
 #: Phrases in ssh's errors which show that its proxy has failed. With a shared connection, ssh discards what its
 #: proxy prints, and names it UNKNOWN. The second phrase also comes if the proxy ends before ssh has written to it.
 _PROXY_FAILURES = ("closed by UNKNOWN", "banner exchange: Connection to UNKNOWN")
+#: Matches ssh's error if nothing has come through its proxy in time. Either the proxy or the host may be silent.
+_PROXY_TIMEOUT = re.compile(r"Connection to UNKNOWN port \d+ timed out")
 #: Lower-case phrases in a session's error which show that the user may have to join a group, such as docker or
 #: sudo. Only a new login has the new group.
 _MISSING_RIGHTS = ("permission denied", "sudoers")
@@ -59,6 +62,18 @@ class LoginFailed(ConnectionFailed):
     """ssh has failed in a way that a prompt may overcome: the login was refused, the host key was not verified, or
     the jump host or ProxyCommand has failed.
     """
+
+
+def _failure_of(code: int, errors: str) -> ConnectionFailed:
+    """Returns the failure of a session whose ssh has printed these errors, and has exited with this code."""
+    if code == _SSH_FAILED:
+        if _PROXY_TIMEOUT.search(errors):
+            return ConnectionFailed("the connection through the jump host or ProxyCommand timed out")
+        if any(words in errors for words in _PROXY_FAILURES):
+            return LoginFailed("the jump host or ProxyCommand failed. Log in with ssh itself to see why")
+        if any(words in errors for words in _LOGIN_FAILURES):
+            return LoginFailed(errors)
+    return ConnectionFailed(errors or f"ssh ended with exit code {code}")
 
 
 def dial_command(path: str = "") -> str:
@@ -263,12 +278,9 @@ class _SshSession(RawIOBase):
             if (code := self._process.wait(_EXIT_TIMEOUT_S)) and not self.closed:
                 self._errors.seek(max(self._errors.seek(0, os.SEEK_END) - _ERRORS_BYTES, 0))
                 lines = self._errors.read(_ERRORS_BYTES).decode(errors="replace").strip().splitlines()
-                reason = " ".join(lines[-2:]) or f"ssh ended with exit code {code}"
-                is_login = code == _SSH_FAILED and any(words in reason for words in _LOGIN_FAILURES + _PROXY_FAILURES)
-                if any(words in reason for words in _PROXY_FAILURES):
-                    reason = "the jump host or ProxyCommand failed. Log in with ssh itself to see why"
-                self._on_result(reason)
-                raise (LoginFailed if is_login else ConnectionFailed)(reason)
+                failure = _failure_of(code, " ".join(lines[-2:]))
+                self._on_result(str(failure))
+                raise failure
 
     def shutdown(self, how: int, /) -> None:
         self._input.shutdown(how)
