@@ -2,6 +2,7 @@
 processor a quarter of an hour.
 """
 
+import inspect
 import shutil
 import sys
 from pathlib import Path
@@ -24,7 +25,8 @@ _PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
 def make_disk() -> Path:
     """Returns a new root disk, on which this clone is installed."""
     scripts = (Path(__file__), _ROOT_SCRIPT, GUEST_SCRIPT, HERE / "units.sh")
-    make_once(FOLDER, _make_root, *(script.read_text() for script in scripts))
+    sources = (*(script.read_text() for script in scripts), inspect.getsource(compile_for_guests))
+    make_once(FOLDER, _make_root, *sources)
     disk = FOLDER / "installed"
     disk.unlink(missing_ok=True)
     with TemporaryDirectory(dir=FOLDER) as scratch:
