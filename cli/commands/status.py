@@ -216,7 +216,9 @@ def _notice_lines(found: Any, rights: Rights) -> list[str]:
         for line in notice["Commands"]:
             lines += _command_lines(line, rights)
     if found.get("RecoveryKeyUnseen"):
-        lines += _wrapped("NOTICE", "The daily backups are in clear text until you save the recovery key")
+        lines += _wrapped(
+            "NOTICE", "The daily backups of the swarm's state are in clear text until you save the recovery key"
+        )
         lines += _command_lines(command_line("pyswarm backup key"), rights)
     if found.get("UndoUntil") or found.get("UndoObstacle"):
         if day := found.get("UndoUntil"):
