@@ -136,7 +136,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "service_entry",
         "isolated_stack=_stack_among(confined, service.spec.labels),",
         "",
-        _PROPERTY,
+        f"{_EXAMPLES}::test_an_alias_gets_no_requests_that_a_third_stack_sends_to_another_stack",
     ),
     safeguard(
         "holder-of-a-port",

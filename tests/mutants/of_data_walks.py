@@ -74,12 +74,13 @@ MUTANTS: tuple[Mutant, ...] = (
         "return False and",
         _WALKS,
     ),
-    safeguard(
+    Mutant(
         "walk-last-standby-deleted",
         "the standby of a lost volume outlives the removal of that volume",
-        "VolumeRemoval._remove_one",
-        "if has_standby and is_lost:",
-        "if False:",
-        _WALKS,
+        (
+            Edit("VolumeRemoval._remove_one", "if has_standby and is_lost:", "if False:"),
+            Edit("VolumeRemoval._remove_one", "elif is_lost:", "elif False:"),
+        ),
+        (_WALKS,),
     ),
 )

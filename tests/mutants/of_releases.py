@@ -181,7 +181,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "shared_mounts",
         " or _is_on_unknown_disk(task, mount)",
         "",
-        f"{SHARED}::test_the_replacement_waits_for_the_command_that_the_status_names",
+        f"{SHARED}::test_a_path_whose_host_has_not_told_its_disk_counts_as_on_a_file_server",
     ),
     safeguard(
         "file-server-device",

@@ -223,7 +223,8 @@ class StackWorld:
 
     def _captured(self) -> dict[str, set[str]]:
         """Returns, by service, the DNS names that lead to it. Each service outside the operator's stack resolves
-        its own names and aliases, so an operator's service that appears here would get another stack's requests.
+        the names of all such services and its own aliases, so an operator's service that appears here would get
+        another stack's requests.
         """
         view, confined = self.store.view, confined_stacks(self.store.view)
         node = replace(view.nodes.find(self._node_id), status=NodeStatus(state=NodeState.READY))
@@ -238,10 +239,12 @@ class StackWorld:
                 running = replace(task, networks=tuple(replace(one, addr=addr) for one in task.networks))
                 state.endpoints.update(endpoints_of(running, node, networks, entry, confined))
         resolver, found = ClusterNames(state), defaultdict[str, set[str]](set)
-        for client in (service for service in view.services.values() if stack_of(service) != MINE):
+        others = [service for service in view.services.values() if stack_of(service) != MINE]
+        names = [form.format(service.spec.name) for service in others for form in ("{}", "{}.1", "tasks.{}")]
+        for client in others:
             attached = client.spec.task_template.networks
-            on, own = frozenset(one.target for one in attached), client.spec.name
-            for name in (own, f"{own}.1", f"tasks.{own}", *(alias for one in attached for alias in one.aliases)):
+            on = frozenset(one.target for one in attached)
+            for name in (*names, *(alias for one in attached for alias in one.aliases)):
                 answer = resolver.answer(name.split("."), A, on, [addrs[client.id]])
                 for addr in answer.addrs if answer is not None else ():
                     found[owners[addr].spec.name].add(name)

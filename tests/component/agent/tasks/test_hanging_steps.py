@@ -45,9 +45,12 @@ async def test_a_container_that_cannot_be_killed_is_reported_with_the_error_of_t
         await node.reaches(task, S.RUNNING)
         await node.worker.incremental([wanted(task, S.SHUTDOWN)])
         await until(lambda: engine.count("stop") > 0, "the engine is called")
-        await node.clock.advance(STEP_LIMIT_S + 5)
-        assert not reported(node, task).err, "the grace period is added to the limit"
+        await node.clock.advance(5)
         await node.worker.engine_up()  # An inspection between two attempts does not restart the time.
+        inspections = engine.count("inspect")
+        await node.clock.advance(STEP_LIMIT_S)
+        assert engine.count("inspect") > inspections
+        assert not reported(node, task).err, "the grace period is added to the limit"
         await node.clock.advance(6)
         status = reported(node, task)
         assert status.err == f"it has waited over 30 s for the engine to stop its container: {NO_EXIT}"

@@ -81,6 +81,14 @@ async def test_stacks_without_a_limited_operator_share_names_as_before(world: St
     assert (await world.deploy("blog", [service("blog_db", "blog", "shared")])).status == 201
 
 
+async def test_an_alias_gets_no_requests_that_a_third_stack_sends_to_another_stack(world: StackWorld) -> None:
+    aliased = service("shop_x", "shop", {"Target": "shared", "Aliases": ["blog_db"]})
+    assert (await world.operator("POST", "/services/create", aliased)).status == 201
+    for stack in ("blog", "news"):
+        assert (await world.deploy(stack, [service(f"{stack}_db", stack, "shared")])).status == 201
+    assert not world.readable()["shop_x"]["requests for"]
+
+
 async def test_an_admins_stack_shares_by_name_what_no_operator_can_have_planted(world: StackWorld) -> None:
     await world.admin("POST", "/secrets/create", file_spec("shop_pw", "news", "old"))
     assert (await world.deploy("shop", [service("shop_db", "shop", Mounts=volume("shop_data"))])).status == 201

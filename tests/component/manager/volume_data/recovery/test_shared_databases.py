@@ -14,6 +14,7 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.common.docker.labels import AUTO_FAILOVER_LABEL
 from pyswarm.common.types import ReplicatedMode, ServiceMode
+from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.node import PluginDescription
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.orchestrator import plan_reaper
@@ -104,6 +105,13 @@ def release(world: World, lost: Host, name: str = "db") -> None:
 @pytest.mark.parametrize("kind", MOUNTS)
 def test_the_replacement_waits_for_the_command_that_the_status_names(world: World, kind: str) -> None:
     release(world, silent_database(world, MOUNTS[kind]))
+
+
+def test_a_path_whose_host_has_not_told_its_disk_counts_as_on_a_file_server(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Host, "inspect_paths", lambda _host, paths: [PathInfo(is_silent=True) for _ in paths])
+    release(world, silent_database(world, ON_PATH))
 
 
 def test_the_plan_and_the_advice_name_the_failover(world: World) -> None:
