@@ -243,7 +243,11 @@ async def test_a_proxy_that_cannot_apply_a_protection_stops(
     await bench.serve(with_options("shop", SHOP, app, auth="staff"), wiki)
     with pytest.raises(ConnectionError):
         await status(bench)
+    await until(lambda: "does not run" in bench.errors[-1], "a new start is refused too", 30)
     monkeypatch.undo()
+    # The refused text is cached for as long as the desired state stays the same.
+    bench.settings = SETTINGS
+    await bench.serve(with_options("shop", SHOP, app, auth="staff"), wiki)
     await until(lambda: bench.errors[-1] == "", "the proxy runs again", 30)
     assert await status(bench) == 401
 
