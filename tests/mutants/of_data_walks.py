@@ -79,7 +79,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "the standby of a lost volume outlives the removal of that volume",
         (
             Edit("VolumeRemoval._remove_one", "if has_standby and is_lost:", "if False:"),
-            Edit("VolumeRemoval._remove_one", "elif is_lost:", "elif False:"),
+            Edit("StandbyLoop._volume_changed", " and not Dataset(old).is_lost(self.store.view)", ""),
         ),
         (_WALKS,),
     ),
