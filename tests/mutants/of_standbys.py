@@ -67,6 +67,15 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_PLAN}::test_a_promotion_is_undone_only_if_the_original_has_all_its_data",
     ),
     safeguard(
+        "forgotten-standby-deleted",
+        "removing a lost volume does not delete a standby that a restored swarm has forgotten",
+        "StandbyLoop._volume_changed",
+        " and not Dataset(old).is_lost(self.store.view)",
+        "",
+        "test_failover_copies.py::"
+        "test_the_removal_of_a_missing_volume_keeps_a_standby_that_a_restored_swarm_has_forgotten",
+    ),
+    safeguard(
         "lost-volume-takes-standby",
         "removing a lost volume does not delete its standby",
         "VolumeRemoval._remove_one",

@@ -246,9 +246,9 @@ def test_a_deployment_continues_after_the_leader_has_given_services_its_new_conf
         assert (web.image, len(web.configs)) == ("web:2", 1)
 
 
-def test_the_change_of_another_user_is_not_taken_for_the_lost_one() -> None:
-    # The first update is the job's, which has a check of its own.
-    number = numbers_of(second_stack_deploy, calls.UPDATE_SERVICE)[1]
+@pytest.mark.parametrize("position", [0, 1], ids=["job", "service"])
+def test_the_change_of_another_user_is_not_taken_for_the_lost_one(position: int) -> None:
+    number = numbers_of(second_stack_deploy, calls.UPDATE_SERVICE)[position]
     with prepared(second_stack_deploy) as (world, command):
 
         async def label_all() -> None:
@@ -265,7 +265,7 @@ def test_the_change_of_another_user_is_not_taken_for_the_lost_one() -> None:
             outcome = world.pyswarm(*command.split())
     assert not outcome.is_ok
     assert "update out of sequence" in outcome.output
-    assert outcome.output.count("Updating service") == 2
+    assert outcome.output.count("Updating service") == position + 1
 
 
 def test_a_command_gives_up_once_if_no_leader_is_elected() -> None:
